@@ -188,11 +188,11 @@ class MqttBridge:
         while mid not in (sent.mid, None):
             mid, reason = connection.answers.get()
         if mid is None:
-            return Failure(_ended(reason), away=reason.value not in _BAD_MESSAGE)
+            return Failure(_ended(reason), unreachable=reason.value not in _BAD_MESSAGE)
         if not reason.is_failure:
             return None
         is_busy = reason.value == _QUOTA_EXCEEDED
-        return Failure(f"the broker answered: {reason}", final=not is_busy, away=is_busy)
+        return Failure(f"the broker answered: {reason}", final=not is_busy, unreachable=is_busy)
 
     def _on_connect(
         self, mqtt: paho.Client, _: object, _flags: object, reason: ReasonCode, props: object

@@ -21,7 +21,7 @@ WEBHOOK_TIMEOUT_S = 30.0
 # Concurrent requests, however large `--parallel` is.
 _THREADS = 40
 
-_STATUSES = StatusTable(away=(408, 429, 502, 503, 504), retry=SERVER_ERRORS)
+_STATUSES = StatusTable(unreachable=(408, 429, 502, 503, 504), retry=SERVER_ERRORS)
 
 # These stop the bridge, because every later record would be refused too.
 _STOPS_BRIDGE = {*range(300, 400), 401, 404, 405, 410}
@@ -66,11 +66,11 @@ class Webhook:
             )
         except ssl.SSLCertVerificationError as error:
             return Failure(
-                f"the certificate of {self._host} is not trusted ({why_untrusted(error)})", away=True
+                f"the certificate of {self._host} is not trusted ({why_untrusted(error)})", unreachable=True
             )
         except (OSError, http.client.HTTPException) as error:
             why = getattr(error, "strerror", None) or error
-            return Failure(f"{self._host} does not answer ({why})", away=True)
+            return Failure(f"{self._host} does not answer ({why})", unreachable=True)
         if answer.is_success:
             return None
         reason = f"{self._host} answered {answer.words}"

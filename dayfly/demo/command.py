@@ -4,7 +4,7 @@ import os
 
 import click
 
-from dayfly.demo.story import NAMES, Plan
+from dayfly.demo.story import NAMES, DemoSettings
 from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end
 from node.settings.config import Config, load
 from node.settings.key_files import KeyFileError
@@ -97,7 +97,9 @@ def demo(
     folders = Folders()
     command = dayfly_command(short=True)
     logs = folders.logs
-    plan = Plan(count, shared["ttl"], shared["cluster"], command, logs, links, tuple(taken), down_after)
+    plan = DemoSettings(
+        count, shared["ttl"], shared["cluster"], command, logs, links, tuple(taken), down_after
+    )
     data = config.data_dir or (folders.data if down_after else None)
     nodes = plan_nodes(http_ports, peer_ports, shared, logs, data)
     failed = run_demo(Fleet(nodes, folders.pipe), plan, plain=plain, as_json=as_json)
@@ -107,7 +109,7 @@ def demo(
 
 
 def _checked(gathered: dict[str, list[SettingText]]) -> tuple[Config, str]:
-    """Return the common settings and `Plan.links`. Raises ConfigError."""
+    """Return the common settings and `DemoSettings.links`. Raises ConfigError."""
     # `down_after` needs a data directory, which the nodes get later.
     config = load(gathered | {"down_after": [SettingText("off", "default")]})
     try:

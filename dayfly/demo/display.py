@@ -11,7 +11,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from dayfly.demo.story import Event, NodeSnapshot, Plan, State
+from dayfly.demo.story import DemoSettings, Event, NodeSnapshot, State
 from node.inputs.names import plain
 from node.system import in_foreground, moves_cursor, single_keys
 from validator.series import RECOVERED_TAG
@@ -53,7 +53,7 @@ class TextLines:
 
 
 class LiveTable:
-    def __init__(self, plan: Plan, live: Live, *, keys: bool) -> None:
+    def __init__(self, plan: DemoSettings, live: Live, *, keys: bool) -> None:
         self.selected = 1 if plan.count > 1 else 0
         self.keys = keys
         self._plan = plan
@@ -97,7 +97,7 @@ def _event_line(event: Event) -> Text:
 
 
 @contextmanager
-def live_table(plan: Plan, console: Console, *, keys: bool) -> Generator[LiveTable]:
+def live_table(plan: DemoSettings, console: Console, *, keys: bool) -> Generator[LiveTable]:
     live = Live(console=console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
     with single_keys(sys.stdin.fileno()) if keys else nullcontext():
         live.start()

@@ -12,7 +12,7 @@ from rich.console import Console
 
 from dayfly.demo.display import LiveTable, TextLines, has_keys, live_table, on_terminal
 from dayfly.demo.nodes import DemoNode, Fleet, ask_notices, poll_status
-from dayfly.demo.story import DEMO, Event, Plan, State, Story
+from dayfly.demo.story import DEMO, DemoSettings, Event, State, Story
 from eventbus.wakeup import Wakeup
 from node import system
 
@@ -23,7 +23,7 @@ REFRESH_S = 0.5
 SETTLE_S_MAX = 60.0
 
 
-def run_demo(fleet: Fleet, plan: Plan, *, plain: bool, as_json: bool) -> DemoNode | None:
+def run_demo(fleet: Fleet, plan: DemoSettings, *, plain: bool, as_json: bool) -> DemoNode | None:
     """Run until the user stops it. Return the node that failed to start, if that ended the demo."""
     with ExitStack() as stack:
         display: TextLines | LiveTable
@@ -37,7 +37,7 @@ def run_demo(fleet: Fleet, plan: Plan, *, plain: bool, as_json: bool) -> DemoNod
 
 
 class _Demo:
-    def __init__(self, fleet: Fleet, plan: Plan, display: TextLines | LiveTable) -> None:
+    def __init__(self, fleet: Fleet, plan: DemoSettings, display: TextLines | LiveTable) -> None:
         self._fleet = fleet
         self._plan = plan
         self._story = Story(plan, int(time.time() * 1000))

@@ -92,7 +92,7 @@ class Event:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class DemoSettings:
     """Settings common to all nodes.
 
     Attributes:
@@ -153,7 +153,7 @@ class Plan:
 class Story:
     """Diffs successive snapshots into events. Notices from before `started_ms` belong to an earlier demo."""
 
-    def __init__(self, plan: Plan, started_ms: int = 0) -> None:
+    def __init__(self, plan: DemoSettings, started_ms: int = 0) -> None:
         self._plan = plan
         self._started_ms = started_ms
         self._notices: set[str] = set()

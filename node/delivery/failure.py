@@ -13,12 +13,12 @@ SERVER_ERRORS: Final = range(500, 1_000)
 class Failure(Exception):
     """A failed delivery. A `send` function returns it, and the blocking upload of a file raises it.
 
-    If it is neither `final` nor `away`, the item may be the cause, and a retry may still succeed.
+    If it is neither `final` nor `unreachable`, the item may be the cause, and a retry may still succeed.
 
     Attributes:
         reason: users see it, so it quotes no secret part of a URL, and no text of a library that might.
         final: sending the same item again would not help, or could store a file twice.
-        away: the receiver is unreachable or takes nothing at present, so the item is not the cause.
+        unreachable: the receiver is down or takes nothing at present, so the item is not the cause.
         pause_s: the delay that the receiver asked for.
         status: the HTTP status that the receiver gave, or that stands for the failure; 0 if there is none.
         unconnected: no connection was made, so nothing can have arrived.
@@ -28,7 +28,7 @@ class Failure(Exception):
 
     reason: str
     final: bool = False
-    away: bool = False
+    unreachable: bool = False
     pause_s: float = 0.0
     status: int = 0
     unconnected: bool = False
@@ -43,18 +43,18 @@ class StatusTable(NamedTuple):
     """How one kind of receiver uses HTTP statuses. A status that is in neither column is final.
 
     Attributes:
-        away: no item causes these. This column is read first.
+        unreachable: no item causes these. This column is read first.
         retry: the item may have caused these, but another attempt may succeed.
     """
 
-    away: Container[int] = ()
+    unreachable: Container[int] = ()
     retry: Container[int] = ()
 
 
 def classify(status: int, table: StatusTable, reason: str, pause_s: float = 0.0) -> Failure:
     """Return the failure for an answer that was no success."""
-    if status in table.away:
-        return Failure(reason, away=True, pause_s=pause_s, status=status)
+    if status in table.unreachable:
+        return Failure(reason, unreachable=True, pause_s=pause_s, status=status)
     if status in table.retry:
         return Failure(reason, pause_s=pause_s, status=status)
     return Failure(reason, final=True, pause_s=pause_s, status=status)

@@ -17,7 +17,7 @@ class Sink(NamedTuple, Generic[_Item]):
     Attributes:
         send: returns None on success.
         parallel: concurrent deliveries. With 1, the order is kept.
-        retries: before an item is skipped. A failure that is `away` uses up none.
+        retries: before an item is skipped. A failure that is `unreachable` uses up none.
         backoff: the first pause and the longest in seconds, and the factor from one to the next.
     """
 
@@ -41,7 +41,7 @@ class Sink(NamedTuple, Generic[_Item]):
             if stopping.is_set():
                 return False
             failures += 1
-            if not failure.away:
+            if not failure.unreachable:
                 retries -= 1
             skipped = failure.final or retries < 0
             failed(failure.reason, skipped)

@@ -3,7 +3,7 @@
 from typing import Protocol
 
 
-class Scheduled(Protocol):
+class HasSchedule(Protocol):
     """A node's `Schedule`, or the `Check` that a client gets."""
 
     @property
@@ -19,7 +19,7 @@ class Scheduled(Protocol):
     def grace_ms(self) -> int: ...
 
 
-def schedule_text(schedule: Scheduled) -> str:
+def schedule_text(schedule: HasSchedule) -> str:
     if not schedule.cron:
         return f"every {_span_text(schedule.within_ms)}"
     return f"{_cron_text(schedule.cron)} ({schedule.tz or 'UTC'}), {_span_text(schedule.grace_ms)} grace"

@@ -17,11 +17,11 @@ import msgspec
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.quotas import CHECKS_MAX
 from cluster.registry.table import REPORT, RegistryTable, read_value
-from node.apps.alerts.checks.entries import CHECK, Check, Report
+from node.apps.alerts.checks.entries import CHECK, Report, StoredCheck
 from node.apps.alerts.checks.history import short_id
 from node.apps.alerts.checks.reports import Reports
 from node.apps.alerts.checks.schedule import DAY_MS, Schedule
-from node.apps.alerts.plans.plan import Plan, RunNote
+from node.apps.alerts.plans.plan import RunNote, StoredPlan
 from node.data.saved_registry import SavedRegistry
 from node.inputs.run import RUNS_MAX
 from scripts.benches.disk_writes import REGISTRY_SAVED_EVERY_MINUTES, written_bytes
@@ -99,11 +99,13 @@ def _entries(checks: int, *, with_history: bool) -> list[RegistryEntry]:
     for number in range(RUNS_MAX):
         at_ms = start_ms + number * 60_000
         note = RunNote(0, 12_345, short_id(str(number)), is_tolerated=False)
-        plan = Plan("jobs/0000", at_ms, start_ms, 60_000, at_ms + DAY_MS, id, "silent", label, True, note)
+        plan = StoredPlan(
+            "jobs/0000", at_ms, start_ms, 60_000, at_ms + DAY_MS, id, "silent", label, True, note
+        )
         reports.merge(reports.with_newest(plan, read_value(table.get(f"{REPORT}/jobs/0000"), Report)))
     (made,) = table
     report = made.value if with_history else msgspec.json.encode(read_value(made, Report))
-    check = msgspec.json.encode(Check(Schedule(DAY_MS), "no report", "back", {}))
+    check = msgspec.json.encode(StoredCheck(Schedule(DAY_MS), "no report", "back", {}))
     return [
         RegistryEntry(f"{kind}/jobs/{number:04}", made.version, value.replace(b'"0000"', b'"%04d"' % number))
         for number in range(checks)

@@ -23,7 +23,7 @@ from trio.testing import MockClock
 from cluster.protocol.engine_io import Now
 from cluster.protocol.table_messages import RegistryEntry
 from node.admission import PostedRecord
-from node.apps.alerts.checks.entries import CHECK, Check
+from node.apps.alerts.checks.entries import CHECK, StoredCheck
 from node.apps.alerts.checks.schedule import DAY_MS, Schedule
 from node.apps.alerts.scheduling.results import Scheduled
 from node.data.saved_registry import SavedRegistry
@@ -81,7 +81,7 @@ def measure_reports(many: int, step: Step) -> Figures:
 def data_dir_with_checks(folder: Path, checks: int, every_ms: int = DAY_MS) -> str:
     """Save the definitions at once, because each that comes over HTTP rewrites the whole file."""
     folder.mkdir(mode=0o700)
-    value = msgspec.json.encode(Check(Schedule(every_ms), "no report", "back", {}))
+    value = msgspec.json.encode(StoredCheck(Schedule(every_ms), "no report", "back", {}))
     now_ms = time.time_ns() // 1_000_000
     SavedRegistry(folder).write([RegistryEntry(f"{CHECK}/jobs/{n}", now_ms, value) for n in range(checks)])
     return str(folder)

@@ -10,7 +10,7 @@ from cluster.membership.clock_disputes import ClockDisputes
 from cluster.membership.suspicions import Suspicions
 from node.apps.alerts import spare_file
 from node.apps.alerts.checks import origins
-from node.apps.alerts.notify import backlog, settling, troubles
+from node.apps.alerts.notify import backlog, current_states, settling
 from node.apps.alerts.notify.last_sent import LastSentEntries
 from node.apps.alerts.notify.notification_log import NotificationLog, Ticket
 from node.apps.alerts.notify.open_alerts import OpenAlerts
@@ -61,7 +61,7 @@ def no_concurrent_sends(patch):
 
 
 def corrections_ignore_pauses(patch):
-    patch.setattr(troubles.CurrentState, "is_paused", False)
+    patch.setattr(current_states.CurrentState, "is_paused", False)
 
 
 def gateways_deliver_nothing(patch):
@@ -141,7 +141,7 @@ BUGS = (
         gateways_deliver_nothing,
         story(
             last_word.test_only_trouble_that_may_have_arrived_gets_its_end,
-            Failure("502", away=True, status=502),
+            Failure("502", unreachable=True, status=502),
             ["weekly is no longer watched"],
         ),
         "wrong last word",

@@ -11,7 +11,7 @@ from eventbus import Event, RecordStored
 from node.admission import OwnRecord, PostedRecord, PostResult, Submission
 from node.admission.file_conflicts import VETO_PREFIX
 from node.apps.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex, Rendition
-from node.apps.media.jobs import JobStatus, Scheduler
+from node.apps.media.jobs import JobScheduler, JobStatus
 from tests.sim.faults import Chaos
 from tests.sim.host import Host
 from tests.sim.world import Machine, Violation, World
@@ -37,7 +37,7 @@ class Studio(Host):
     def __init__(self, world: World, machine: Machine, join: tuple[str, ...] = ()) -> None:
         super().__init__(world, machine, join)
         self.job_index = JobIndex(lambda id: self.store.get(id, self.now().wall_ms), world.ttl_ms)
-        self.scheduler = Scheduler(
+        self.scheduler = JobScheduler(
             self.job_index, self, self.node_id.hex(), self.name, 1, world.rng.uniform(1, 4)
         )
         self.broken = self.small = False

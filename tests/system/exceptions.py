@@ -2,7 +2,7 @@
 
 from eventbus import RecordStored
 from node.apps.files.files import Files
-from node.apps.media.jobs import Scheduler
+from node.apps.media.jobs import JobScheduler
 from node.apps.values.values import Values
 
 
@@ -11,7 +11,7 @@ def _fail(*_):
 
 
 def in_videos():
-    Scheduler.poll = _fail  # It is first called when a job exists.
+    JobScheduler.poll = _fail  # It is first called when a job exists.
 
 
 def in_files():

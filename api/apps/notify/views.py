@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from api.access.grant import Grant
 from cluster.engine.contacts import WAKING_S
-from node.apps.alerts.checks.state import Status
+from node.apps.alerts.checks.state import KnownCheck
 from node.apps.alerts.members.notices import series_name
 from node.apps.alerts.notify.message import priority_in
 from node.apps.alerts.notify.rule import MACHINE_DOWN_PRIORITY, Rule
@@ -69,7 +69,7 @@ def _without_url(view: RuleView) -> RuleView:
 
 
 def warnings(
-    node: Node, views: Sequence[RuleView], checks: Iterable[Status] | None = None
+    node: Node, views: Sequence[RuleView], checks: Iterable[KnownCheck] | None = None
 ) -> list[WarningView]:
     """Return why an alert might reach nobody. `checks` are all checks, if the caller has read them."""
     if checks is None:
@@ -116,7 +116,7 @@ def _of_rule(view: RuleView, others: Mapping[str, bool] = {}) -> Iterator[Warnin
         yield WarningView(f"only {view.nodes[0].name} can serve the destination {view.name}", fix)
 
 
-def _unforwarded(node: Node, watched: set[str], checks: Iterable[Status]) -> Iterator[WarningView]:
+def _unforwarded(node: Node, watched: set[str], checks: Iterable[KnownCheck]) -> Iterator[WarningView]:
     """Yield a warning if some checks or watched machines have alarms that no rule takes."""
     rules = [sender.rule for sender in node.forwarder.senders.values()]
     alarms = [(series_name(name), MACHINE_DOWN_PRIORITY) for name in sorted(watched)]

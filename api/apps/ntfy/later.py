@@ -11,7 +11,7 @@ from api.routes.catching_up import await_registry
 from node.admission import PostedRecord
 from node.apps.alerts.checks.messages import back_text
 from node.apps.alerts.checks.schedule import Schedule
-from node.apps.alerts.plans.plan import DELAY_MS_MIN, Plan
+from node.apps.alerts.plans.plan import DELAY_MS_MIN, StoredPlan
 from node.apps.files.uploads import PostedFile
 from node.inputs.times import future_ms
 from node.node import Node
@@ -96,5 +96,5 @@ def waiting(node: Node, prefixes: tuple[str, ...]) -> Iterator[RecordView]:
             yield _future_view(node, current)
 
 
-def _future_view(node: Node, plan: Plan) -> RecordView:
+def _future_view(node: Node, plan: StoredPlan) -> RecordView:
     return record_view(node, Record.of(plan.id, plan.raw, "", plan.due_at, plan.label, node.config.ttl_ms))

@@ -18,7 +18,7 @@ from api.apps.ntfy.actions import read_actions
 from api.apps.ntfy.links import link
 from api.apps.ntfy.message_id import id_of, make_id, tombstone_id
 from api.apps.ntfy.posting import BINARY, file_sentence, is_uncached, is_web_address, linked_name
-from api.apps.ntfy.series import Series
+from api.apps.ntfy.series import NtfySeries
 from api.feeds.encodings import FeedEvent, RecordView, RetractedEvent, text_frame
 from api.http.reply import media_type
 from node.inputs.priority import priority_level
@@ -209,7 +209,7 @@ class MessageEncoding:
     form: Form
     topics: tuple[str, ...]
     wanted: Filter = Filter()
-    series: Series | None = field(default=None, repr=False)
+    series: NtfySeries | None = field(default=None, repr=False)
     polls: bool = False
     base_url: str = ""
 

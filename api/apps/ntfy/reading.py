@@ -16,7 +16,7 @@ from api.apps.ntfy.message_id import is_id
 from api.apps.ntfy.messages import Filter, Form, MessageEncoding
 from api.apps.ntfy.posting import NtfyParams, is_true, merged, priority_of
 from api.apps.ntfy.resume import ResumeIndex
-from api.apps.ntfy.series import Series
+from api.apps.ntfy.series import NtfySeries
 from api.errors import Problem
 from api.feeds.cursor import Position
 from api.feeds.feed import Feed
@@ -70,7 +70,7 @@ class TopicFeeds:
         self._node = node
         self._feeds = feeds
         self._resume = ResumeIndex(node)
-        self._series = Series(node)
+        self._series = NtfySeries(node)
         self._logged = LogLimit()
 
     def check_topic(self, topic: str) -> str:

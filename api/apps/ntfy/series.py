@@ -8,7 +8,7 @@ from validator.series import name_in, rank_of
 from validator.series_note import SeriesNote
 
 
-class Series:
+class NtfySeries:
     def __init__(self, node: Node) -> None:
         self._node = node
 

@@ -23,7 +23,7 @@ from api.routes.misplaced import warned, warning_of
 from api.routes.posting import body_bytes, posted_text
 from api.routes.records import ID
 from node.apps.alerts.checks.messages import alarm_text, back_text
-from node.apps.alerts.checks.state import Status
+from node.apps.alerts.checks.state import KnownCheck
 from node.apps.alerts.status.details import check_detail
 from node.node import Node
 from node.schema.results import Check, Definition
@@ -125,13 +125,13 @@ def _add_defining(routes: Blueprint, node: Node) -> None:
         return response
 
 
-def _readable(node: Node, query: Query) -> Iterator[Status]:
+def _readable(node: Node, query: Query) -> Iterator[KnownCheck]:
     prefixes = current_grant().require_narrowed([query.get("prefix", "")])
     lists = (node.checks.under(prefix, query.get("after", ""), node.wall_ms()) for prefix in prefixes)
     return iter(merge(*lists, key=lambda status: status.name))
 
 
-def _detail(node: Node, status: Status) -> CheckDetail:
+def _detail(node: Node, status: KnownCheck) -> CheckDetail:
     return check_detail(status, node.checks, node.series, node.wall_ms())
 
 

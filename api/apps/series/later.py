@@ -30,7 +30,7 @@ from node.admission import PostedRecord
 from node.apps.alerts.checks.entries import NO_OPTIONS, UNKNOWN_RUN, GivenRun, Options
 from node.apps.alerts.checks.messages import back_text
 from node.apps.alerts.checks.schedule import Schedule
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.plans.plan import StoredPlan
 from node.inputs.json_text import DELAY_NAMES
 from node.inputs.times import EXAMPLES, future_ms
 from node.node import Node
@@ -143,7 +143,7 @@ def _report_texts(query: Query, name: str, *, is_report: bool) -> tuple[str, str
 
 
 def _as_requested(
-    node: Node, plan: Plan, posted: PostedRecord, due_ms: int, failure_id: str | None
+    node: Node, plan: StoredPlan, posted: PostedRecord, due_ms: int, failure_id: str | None
 ) -> PlanView:
     """Answer a repeat for a client that may not read: the plan that the node has found may be another's."""
     given = posted.attributes or {}

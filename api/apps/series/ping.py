@@ -26,7 +26,7 @@ from api.routes.misplaced import warned
 from api.routes.posting import body_bytes
 from api.routes.records import ID
 from node.admission import PostedRecord
-from node.apps.alerts.checks.entries import NO_OPTIONS, Check, GivenRun
+from node.apps.alerts.checks.entries import NO_OPTIONS, GivenRun, StoredCheck
 from node.apps.alerts.checks.messages import alarm_text, back_text
 from node.apps.alerts.checks.schedule import DAY_MS, GRACE_MS_DEFAULT, Schedule
 from node.inputs.output import last_bytes, readable
@@ -185,7 +185,7 @@ def _targets(path: str) -> list[Target]:
     return targets
 
 
-async def _find(node: Node, targets: list[Target], may_create: bool) -> tuple[Target, Check | None]:
+async def _find(node: Node, targets: list[Target], may_create: bool) -> tuple[Target, StoredCheck | None]:
     """Return the reading that holds, and its check, or None if that is to be made.
 
     Names that the client may not post are never looked up, so the answer tells nothing about them.
@@ -255,8 +255,8 @@ def _no_suffix_code(may_create: bool) -> str:
     return "bad-request" if may_create else "not-found"
 
 
-def _new_check(name: str) -> Check:
-    return Check(Schedule(CREATED_WITHIN_MS), alarm_text(name, CREATED_WITHIN_MS), back_text(name), {})
+def _new_check(name: str) -> StoredCheck:
+    return StoredCheck(Schedule(CREATED_WITHIN_MS), alarm_text(name, CREATED_WITHIN_MS), back_text(name), {})
 
 
 def _with_exit(run: GivenRun, suffix: str) -> GivenRun:

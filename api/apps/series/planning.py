@@ -24,9 +24,9 @@ from api.publish import (
 )
 from cluster.registry.table import REPORT
 from node.admission import PostedRecord, Submission
-from node.apps.alerts.checks.entries import NO_OPTIONS, UNKNOWN_RUN, Check, GivenRun, Options
+from node.apps.alerts.checks.entries import NO_OPTIONS, UNKNOWN_RUN, GivenRun, Options, StoredCheck
 from node.apps.alerts.checks.schedule import Schedule
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.plans.plan import StoredPlan
 from node.apps.alerts.scheduling.results import Defined, Scheduled
 from node.apps.alerts.status.changes import change_warning
 from node.inputs.run import HOST_HEADER, host_of, sender_of
@@ -40,7 +40,7 @@ PLAN_COPY_S = 1.0
 class Planned(NamedTuple):
     """A plan that may be acknowledged. `warning` is for the client."""
 
-    plan: Plan
+    plan: StoredPlan
     reach: Reach
     warning: str
 
@@ -84,7 +84,7 @@ async def schedule(
 async def report(
     node: Node,
     name: str,
-    check: Check,
+    check: StoredCheck,
     failure: str = "",
     run: GivenRun = UNKNOWN_RUN,
     wait: Wait | None = None,

@@ -5,8 +5,8 @@ from typing import Literal
 import msgspec
 
 from api.feeds.encodings import RecordView
-from node.apps.alerts.checks.state import State, Status
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.checks.state import KnownCheck, State
+from node.apps.alerts.plans.plan import StoredPlan
 from node.schema.reach import Reach
 
 
@@ -106,7 +106,7 @@ class RetractedSeriesView(msgspec.Struct, frozen=True, omit_defaults=True):
     unconfirmed: list[str] = []
 
 
-def check_view(status: Status) -> CheckView:
+def check_view(status: KnownCheck) -> CheckView:
     return CheckView(
         name=status.name,
         state=status.state,
@@ -121,5 +121,5 @@ def check_view(status: Status) -> CheckView:
     )
 
 
-def plan_view(plan: Plan) -> PlanView:
+def plan_view(plan: StoredPlan) -> PlanView:
     return PlanView(plan.id, plan.due_at, plan.planned, plan.raw, plan.attributes, plan.expects)

@@ -52,8 +52,8 @@ class Board:
         self._node = node
         self._version: object = None
         self._valid_ms = range(0)
-        self._statuses: list[check_state.Status] = []
-        self._failed: list[check_state.Status] = []
+        self._statuses: list[check_state.KnownCheck] = []
+        self._failed: list[check_state.KnownCheck] = []
         self._failures: dict[str, str] = {}  # by the name of each failed check
         self._checks: list[CheckStatus] = []
         self._left_ms: dict[str, int] = {}  # by node id
@@ -111,7 +111,7 @@ class Board:
         )
         return True
 
-    def _failure_text(self, status: check_state.Status) -> str:
+    def _failure_text(self, status: check_state.KnownCheck) -> str:
         return failure_text(status, self._node.checks, self._node.series)
 
     def _gather(self) -> _Facts:

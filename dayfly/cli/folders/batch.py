@@ -18,7 +18,7 @@ _DRAW_S = 0.1
 _T = TypeVar("_T")
 
 
-class Batch:
+class FileWorkers:
     """Runs work on files in threads. `sizes` has their bytes by name, and `draw` gets the total progress."""
 
     def __init__(

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from dayfly.cli.folders.batch import Batch
+from dayfly.cli.folders.batch import FileWorkers
 from dayfly.cli.folders.contents import Contents
 from dayfly.cli.folders.saving import BadPath, folded, has_content, is_link, obstacle, path_under, save_under
 from node.client import Client, FileView, NodeRefused, NodeUnreachable
@@ -22,7 +22,7 @@ from validator.folder_index import IndexedFile, IndexedFolder
 
 
 @dataclass
-class Saved:
+class SavedFolder:
     """What became of a folder.
 
     Attributes:
@@ -177,16 +177,16 @@ class _Downloads:
 
 def save_contents(
     client: Client, contents: Contents, root: Path, force: bool, draw: OnFileProgress | None
-) -> Saved:
+) -> SavedFolder:
     """Save `contents` in the folder `root`. Raises OSError if that cannot be made."""
-    saved = Saved()
+    saved = SavedFolder()
     problems = dict(contents.problems)
     downloads = _Downloads(client, contents, root, force)
     sizes = {name: file.size for name, file in contents.files.items()}
     with _writable(root, contents.folders):
         modes = _make_folders(root, contents.folders, force, problems)
         try:
-            for name, result in Batch("download", sizes, draw).run(downloads.save):
+            for name, result in FileWorkers("download", sizes, draw).run(downloads.save):
                 if isinstance(result, Exception):
                     problems[name] = _reason(client, result)
                     if not isinstance(result, OSError):  # Such a failure may have taken long.

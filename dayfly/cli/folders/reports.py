@@ -12,9 +12,9 @@ import click
 import msgspec
 
 from dayfly.cli.folders.batch import count_files
-from dayfly.cli.folders.getting import Saved
+from dayfly.cli.folders.getting import SavedFolder
 from dayfly.cli.folders.inbox_state import state_path
-from dayfly.cli.folders.sending import Outcome
+from dayfly.cli.folders.sending import SentFolder
 from dayfly.cli.reach_words import tell_lost
 from dayfly.cli.table import byte_size
 from node.client.transfer import file_path
@@ -34,7 +34,7 @@ def warn_if_inbox(root: Path) -> None:
             tell(f"warning: {root} is the folder of an inbox; {effect}")
 
 
-def print_sent(outcome: Outcome, as_json: bool) -> None:
+def print_sent(outcome: SentFolder, as_json: bool) -> None:
     for path, why in sorted(outcome.problems.items()):
         tell(f"left out {path}: {why}")
     if outcome.returned:
@@ -67,7 +67,7 @@ def print_sent(outcome: Outcome, as_json: bool) -> None:
         tell(f"stopped after {len(files):,} of {count_files(outcome.count)}; the same command sends the rest")
 
 
-def print_saved(saved: Saved, root: Path, count: int, on_terminal: bool) -> None:
+def print_saved(saved: SavedFolder, root: Path, count: int, on_terminal: bool) -> None:
     for name, why in sorted(saved.problems.items()):
         if name not in saved.told:
             tell(f"left out {name}: {why}")

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from dayfly.cli.attributes import manifest_in
 from dayfly.cli.clock import now_ms
-from dayfly.cli.folders.batch import Batch, count_files
+from dayfly.cli.folders.batch import FileWorkers, count_files
 from dayfly.cli.folders.newest import newest_files
 from dayfly.cli.folders.paths import attributes_for, unmarked
 from dayfly.cli.folders.small_files import (
@@ -87,7 +87,7 @@ class _NodeRoom(msgspec.Struct, frozen=True):
 
 
 @dataclass
-class Outcome:
+class SentFolder:
     """What became of a folder.
 
     Attributes:
@@ -117,7 +117,7 @@ class FolderSender:
         self._root = root
         self._options = options
         self._resume_dir = resume_dir
-        self._outcome = Outcome()
+        self._outcome = SentFolder()
         self._tree = Tree()
         self._read: dict[str, tuple[Manifest, tuple[int, ...]]] = {}
         self._known: dict[str, ReceivedRecord] = {}
@@ -132,7 +132,7 @@ class FolderSender:
         self._has_batches = options.key_file is None
         self._waits = FolderWait(client, "", 1, None)
 
-    def send(self, draw: OnFileProgress | None) -> Outcome:
+    def send(self, draw: OnFileProgress | None) -> SentFolder:
         """Send the folder. The client's errors are raised before the first upload, and later returned."""
         outcome = self._outcome
         options = self._options
@@ -358,7 +358,7 @@ class FolderSender:
             if draw is not None:
                 draw(progress)
 
-        for first, results in Batch("upload", sizes, tick).run(work):
+        for first, results in FileWorkers("upload", sizes, tick).run(work):
             stored = {first: results} if isinstance(results, Exception) else results
             refused += [name for name in groups[first] if name not in stored]
             # A failure may end the command, which then says how many files are stored.

@@ -46,7 +46,7 @@ _SHELL_SYNTAX = re.compile(
 )
 
 
-class Outcome(NamedTuple):
+class CommandResult(NamedTuple):
     code: int
     reason: str = ""  # empty on success
     tail: str = ""
@@ -55,7 +55,7 @@ class Outcome(NamedTuple):
     signal: str = ""  # the one that ended it, such as TERM
 
 
-def run(command: Sequence[str]) -> Outcome:
+def run(command: Sequence[str]) -> CommandResult:
     """Run the command to its end, and return how it ended."""
     words = [startable_name(command[0]), *command[1:]]
     tail = _Tail()
@@ -81,19 +81,19 @@ def run(command: Sequence[str]) -> Outcome:
     return _outcome(code, pumps, tail)._replace(run_time_s=run_time_s)
 
 
-def _outcome(code: int, pumps: Sequence["_Pump"], tail: "_Tail") -> Outcome:
+def _outcome(code: int, pumps: Sequence["_Pump"], tail: "_Tail") -> CommandResult:
     # Writing to the file itself, the command would have noticed a full disk.
     for pump in pumps:
         if pump.error:
             if not 0 < code < EXIT_SIGNAL_BASE:
                 code = EXIT_REFUSED
-            return Outcome(code, f"cannot write the output: {pump.error}", tail.text(), is_own=True)
+            return CommandResult(code, f"cannot write the output: {pump.error}", tail.text(), is_own=True)
     if code == 0:
-        return Outcome(0, "", tail.text())
+        return CommandResult(0, "", tail.text())
     if code < 0:
         reason = f"signal {-code} ({signal.strsignal(-code)})"
-        return Outcome(EXIT_SIGNAL_BASE - code, reason, tail.text(), signal=_signal_name(-code))
-    return Outcome(_signed(code), f"exit code {code}", tail.text())
+        return CommandResult(EXIT_SIGNAL_BASE - code, reason, tail.text(), signal=_signal_name(-code))
+    return CommandResult(_signed(code), f"exit code {code}", tail.text())
 
 
 def _signal_name(number: int) -> str:
@@ -110,13 +110,13 @@ def _signed(code: int) -> int:
     return code
 
 
-def _not_started(program: str, error: OSError) -> Outcome:
+def _not_started(program: str, error: OSError) -> CommandResult:
     reason = f"cannot run {program!r}: {error.strerror or error}"
     # The path of a real file may have a space in it.
     if _SHELL_SYNTAX.fullmatch(program) and not os.path.isfile(program):
         reason += "; if this needs a shell, write -- sh -c 'THE WHOLE LINE'"
     code = EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else EXIT_CANNOT_RUN
-    return Outcome(code, reason, is_own=True)
+    return CommandResult(code, reason, is_own=True)
 
 
 def _start(words: Sequence[str]) -> "subprocess.Popen[bytes]":

@@ -17,7 +17,7 @@ NAME = "dayfly-inbox"
 START_S_MAX = 60.0
 
 
-class Status(msgspec.Struct, frozen=True):
+class InboxStatus(msgspec.Struct, frozen=True):
     """Counts only while the process `pid` is the service. `trouble` is empty if a node answers."""
 
     pid: int
@@ -56,30 +56,30 @@ def _status_path() -> Path:
 
 def publish_status(folder: Path, trouble: str) -> None:
     try:
-        replace_file(_status_path(), msgspec.json.encode(Status(os.getpid(), str(folder), trouble)))
+        replace_file(_status_path(), msgspec.json.encode(InboxStatus(os.getpid(), str(folder), trouble)))
     except OSError:  # none is better than an old one
         with contextlib.suppress(OSError):
             _status_path().unlink()
 
 
-def current_status() -> Status | None:
+def current_status() -> InboxStatus | None:
     with contextlib.suppress(OSError, ValueError):
-        status = msgspec.json.decode(_status_path().read_bytes(), type=Status)
+        status = msgspec.json.decode(_status_path().read_bytes(), type=InboxStatus)
         return status if status.pid == running_pid(NAME) else None
     return None
 
 
-def install(manager: Manager) -> Status:
+def install(manager: Manager) -> InboxStatus:
     """Return once the inbox follows a node. Raises ServiceError, OSError."""
 
-    def start() -> Status:
+    def start() -> InboxStatus:
         manager.register()
         return start_inbox(manager)
 
     return install_checked(manager, start)
 
 
-def start_inbox(manager: Manager) -> Status:
+def start_inbox(manager: Manager) -> InboxStatus:
     """Start the stopped service, and return once it follows a node. Raises ServiceError, OSError."""
     _status_path().unlink(missing_ok=True)
     manager.start()

@@ -43,7 +43,7 @@ _STOPPED: Final = GaveUp("stopped", "the node or the job was stopped")
 
 
 class Executor(Protocol):
-    """What `Scheduler` needs from its node. No method blocks, and stored records enter the `JobIndex` at
+    """What `JobScheduler` needs from its node. No method blocks, and stored records enter the `JobIndex` at
     once.
     """
 
@@ -75,7 +75,7 @@ class Executor(Protocol):
         ...
 
     def start(self, job: Job, claim: Claim) -> None:
-        """Start the encoder. Call `Scheduler.ended` when it exits, even after `stop`."""
+        """Start the encoder. Call `JobScheduler.ended` when it exits, even after `stop`."""
 
     def stop(self, job: Job) -> None:
         """Kill the encoder."""
@@ -115,7 +115,7 @@ class _Timers:
         return is_over
 
 
-class Scheduler:
+class JobScheduler:
     """Decides which jobs this node starts, stops and cleans up.
 
     Args:

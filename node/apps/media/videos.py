@@ -1,4 +1,4 @@
-"""Drive the `Scheduler`, and answer clients' queries about videos. Idle while the cluster has none."""
+"""Drive the `JobScheduler`, and answer clients' queries about videos. Idle while the cluster has none."""
 
 import math
 import time
@@ -17,7 +17,7 @@ from node.application import Application
 from node.apps.files.files import File
 from node.apps.files.uploads import Uploads
 from node.apps.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex
-from node.apps.media.jobs import CLAIM_GRACE_S, JOB_TRIES_MAX, JobStatus, Scheduler
+from node.apps.media.jobs import CLAIM_GRACE_S, JOB_TRIES_MAX, JobScheduler, JobStatus
 from node.apps.media.worker import JOB_FREE_BYTES, Worker
 from node.core import Core
 from node.schema.file_error import FileError
@@ -64,7 +64,7 @@ class Videos(Application, AdmissionHooks):
         durability = durability_of(store)
         self.worker.misses_records = durability is not None and durability.report.left_out > 0
         slots, patience_s = 0 if self._is_off else config.encoders, 1 + 3 * cluster.node_id[0] / 256
-        self._scheduler = Scheduler(
+        self._scheduler = JobScheduler(
             self._job_index, self.worker, cluster.node_id.hex(), cluster.name, slots, patience_s
         )
         self._wakeup = Wakeup()

@@ -159,7 +159,7 @@ def test_a_record_for_which_the_broker_disconnects_uses_up_its_retries() -> None
         mqtt._mqtt.loop_stop()
     assert failures == [
         Failure("the connection has ended (Payload format invalid)"),
-        Failure("the connection has ended (Server shutting down)", away=True),
+        Failure("the connection has ended (Server shutting down)", unreachable=True),
     ]
 
 

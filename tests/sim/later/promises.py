@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from node.admission import is_hidden
-from node.apps.alerts.plans.plan import Plan, read_plan
+from node.apps.alerts.plans.plan import StoredPlan, read_plan
 from tests.sim.world import Violation
 
 # A peer "can be reached" if it has run, uncut, for longer than the longest pause between two dials.
@@ -24,7 +24,7 @@ class Post:
 
     rank: int
     host: object
-    plan: Plan | None
+    plan: StoredPlan | None
     informed: bool
 
 

@@ -6,7 +6,7 @@ from math import inf
 
 from cluster.protocol import engine_io as io
 from node.admission import PostedRecord
-from node.apps.alerts.checks.entries import Check
+from node.apps.alerts.checks.entries import StoredCheck
 from node.apps.alerts.checks.messages import alarm_text, back_text
 from node.apps.alerts.notify.reasons import Reason
 from storage import MemoryStore
@@ -77,7 +77,7 @@ class House(NotifyCluster):
     def watch(self, host, name, schedule, failures=0, attributes=None):
         """Define a check with the texts that `dayfly expect` gives it."""
         text = alarm_text(name, schedule.within_ms)
-        host.plans.report(name, Check(schedule, text, back_text(name), attributes or {}, failures))
+        host.plans.report(name, StoredCheck(schedule, text, back_text(name), attributes or {}, failures))
         host.save()
 
     def report(self, host, name, failure=""):

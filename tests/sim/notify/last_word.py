@@ -153,7 +153,7 @@ class LastWordRun:
     def _fail_service(self, fault):
         receiver = self.receiver
         if fault == "503":
-            receiver.refusals["phone"] = Failure("503", away=True, status=503)
+            receiver.refusals["phone"] = Failure("503", unreachable=True, status=503)
             self._ends.append(receiver.refusals.clear)
         else:
             flag = "is_unreachable" if fault == "away" else "loses_answers"

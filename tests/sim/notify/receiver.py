@@ -69,11 +69,11 @@ class Receiver:
                 self.got[rule].append(Delivery(world.now_s, host, job.message, [i.record for i in job.items]))
                 self.on_accept(host)
             if self.loses_answers or host.address in world.dark:
-                answer(ANSWER_S, Failure("no answer", away=True, timed_out=True))
+                answer(ANSWER_S, Failure("no answer", unreachable=True, timed_out=True))
             else:
                 answer(way_s + self.thinks_s, refusal)
 
         if self.is_unreachable or host.machine in self.unreachable:
-            answer(job.connect_s, Failure("cannot connect", away=True, unconnected=True))
+            answer(job.connect_s, Failure("cannot connect", unreachable=True, unconnected=True))
         else:
             world.at(world.now_s + way_s, arrive)

@@ -7,7 +7,7 @@ from node.delivery.failure import Failure
 from tests.sim.notify.cluster import NTFY, WEBHOOK, NotifyCluster
 from tests.sim.notify.house import House
 
-UNAVAILABLE = Failure("503", away=True, status=503)
+UNAVAILABLE = Failure("503", unreachable=True, status=503)
 FORBIDDEN = Failure("403", status=403)
 
 
@@ -102,7 +102,7 @@ def test_one_lost_answer_after_many_refusals_causes_no_long_pause(monkeypatch):
     receiver.refusals["phone"] = FORBIDDEN
     record = cluster.post(cluster.first[0])
     cluster.run(100)
-    receiver.refusals["phone"] = Failure("no answer", away=True, timed_out=True)
+    receiver.refusals["phone"] = Failure("no answer", unreachable=True, timed_out=True)
     cluster.run(50)
     receiver.refusals.clear()
     cluster.wait_for(record, 62)

@@ -154,7 +154,7 @@ def test_an_overdue_job_that_reports_before_its_alarm_recovers_only_for_programs
 
 def test_a_machine_whose_notice_has_expired_unsent_is_not_said_to_be_back():
     house = House((0, 0))
-    house.receiver.refusals["phone"] = Failure("503", away=True, status=503)
+    house.receiver.refusals["phone"] = Failure("503", unreachable=True, status=503)
     house.stop(house.first[1], "power")
     house.run(25)
     house.stop(house.first[0], "leave")

@@ -138,10 +138,10 @@ def test_the_end_of_a_retracted_check_and_a_forgotten_machine_is_sent_during_a_p
 @pytest.mark.parametrize(
     ("failure", "ends"),
     [
-        (Failure("no answer", away=True), ["weekly is no longer watched"]),
-        (Failure("502", away=True, status=502), ["weekly is no longer watched"]),
-        (Failure("503", away=True, status=503), []),
-        (Failure("cannot connect", away=True, unconnected=True), []),
+        (Failure("no answer", unreachable=True), ["weekly is no longer watched"]),
+        (Failure("502", unreachable=True, status=502), ["weekly is no longer watched"]),
+        (Failure("503", unreachable=True, status=503), []),
+        (Failure("cannot connect", unreachable=True, unconnected=True), []),
     ],
 )
 def test_only_trouble_that_may_have_arrived_gets_its_end(failure, ends):
@@ -189,7 +189,7 @@ def test_a_new_destination_and_a_filter_get_nothing_old_and_a_removed_one_is_for
     house.run(30)
     assert house.phone("chat") == []
     assert house.phone("pager") == []
-    assert nas.forwarder.troubles.count_for(nas.sender("chat").rule, nas.wall_ms()) == 1
+    assert nas.forwarder.states.count_for(nas.sender("chat").rule, nas.wall_ms()) == 1
     assert told(nas) == ["phone/weekly"]
     nas.write([nas.engine.registry_table.tombstone(f"{RULE}/phone", nas.wall_ms())])
     house.run(10)

@@ -51,14 +51,14 @@ def test_a_node_that_loses_a_link_waits_for_it():
 def test_a_failure_makes_its_node_back_off():
     cluster = NotifyCluster((0,))
     (host,) = cluster.first
-    cluster.receiver.refusals["phone"] = Failure("503", away=True)
+    cluster.receiver.refusals["phone"] = Failure("503", unreachable=True)
     cluster.post(host)
     assert reasons_within(cluster, host, 0.4) == [Reason.SENDING, Reason.BACKING_OFF]
 
 
 def test_every_node_names_a_pause_that_the_service_has_asked_for():
     cluster = NotifyCluster()
-    cluster.receiver.refusals["phone"] = Failure("429", away=True, pause_s=40)
+    cluster.receiver.refusals["phone"] = Failure("429", unreachable=True, pause_s=40)
     cluster.post(cluster.first[0])
     cluster.run(5)
     assert {host.view().reason for host in cluster.first} == {Reason.RETRY_AFTER}
@@ -101,7 +101,7 @@ def test_heartbeats_name_the_failure_of_another_destination(monkeypatch):
     cluster = NotifyCluster((0,))
     cluster.add_rule("outside", every_ms=10_000)
     (host,) = cluster.first
-    cluster.receiver.refusals["phone"] = Failure("401", away=True)
+    cluster.receiver.refusals["phone"] = Failure("401", unreachable=True)
     cluster.post(host)
     cluster.run(15)
     assert host.view("outside").reason is Reason.OTHER_FAILING

@@ -106,7 +106,7 @@ def test_a_sender_that_returns_from_a_split_waits_for_the_receipts():
 def test_retry_after_binds_all_nodes():
     cluster = NotifyCluster()
     sender, receiver = cluster.in_line()[0], cluster.receiver
-    receiver.refusals["phone"] = Failure("429", away=True, pause_s=40)
+    receiver.refusals["phone"] = Failure("429", unreachable=True, pause_s=40)
     record = cluster.post(sender)
     cluster.run(1)
     receiver.refusals.clear()
@@ -304,14 +304,14 @@ def test_heartbeats_stop_while_another_rule_has_failed_for_15_minutes(monkeypatc
     cluster = NotifyCluster((0, 700), ttl_s=DAY_S)
     cluster.add_rule("outside", every_ms=60_000)
     receiver, start_s = cluster.receiver, cluster.world.now_s
-    receiver.refusals["phone"] = Failure("401", away=True)
+    receiver.refusals["phone"] = Failure("401", unreachable=True)
     cluster.post(cluster.first[0])
     cluster.run(20 * 60)
     assert 13.9 * 60 < receiver.got["outside"][-1].at_s - start_s < 15.1 * 60
     receiver.refusals.clear()
     cluster.run(62)
     assert receiver.got["outside"][-1].at_s > start_s + 20 * 60
-    receiver.refusals["phone"] = Failure("401", away=True)
+    receiver.refusals["phone"] = Failure("401", unreachable=True)
     cluster.first[0].sender().request_test(cluster.first[0].now())
     cluster.run(20 * 60)
     assert cluster.first[0].view().state == "failing"

@@ -95,7 +95,7 @@ class Year:
     def events(self):
         """Return the day, the hour and the action of all that happens."""
         house, receiver, nas, pi, vps = self.house, self.house.receiver, self.nas, self.pi, self.vps
-        refusal = Failure("401", away=True, status=401)
+        refusal = Failure("401", unreachable=True, status=401)
 
         def cut_line():
             house.cut(self.host(vps))

@@ -29,9 +29,9 @@ from node.apps.alerts.checks.alert_schedule import AlertSchedule
 from node.apps.alerts.checks.checks import Checks
 from node.apps.alerts.checks.entries import HeldFailure, LastAlert, Report
 from node.apps.alerts.checks.origins import Origins
-from node.apps.alerts.checks.state import Status
+from node.apps.alerts.checks.state import KnownCheck
 from node.apps.alerts.plans.index import PlanIndex
-from node.apps.alerts.plans.plan import RETRY_MS, Draft, Plan, message_of
+from node.apps.alerts.plans.plan import RETRY_MS, Draft, StoredPlan, message_of
 from node.apps.alerts.plans.timers import Timers
 from storage import Store
 
@@ -64,7 +64,7 @@ class Alarms:
 
     # --- when -------------------------------------------------------------------------------------------
 
-    def _next_alert_ms(self, status: Status, wall_ms: int) -> int | None:
+    def _next_alert_ms(self, status: KnownCheck, wall_ms: int) -> int | None:
         """Return when this check fires next, or None if it does not before its next report."""
         if status.held is not None and status.open_alert == "failed":
             return max(status.held.planned, status.paused_until)
@@ -78,7 +78,7 @@ class Alarms:
             return None
         return max(due_ms, status.paused_until)
 
-    def _is_lost(self, status: Status, alert: LastAlert, wall_ms: int) -> bool:
+    def _is_lost(self, status: KnownCheck, alert: LastAlert, wall_ms: int) -> bool:
         """Return whether the record of this alert should be in the store, but is not.
 
         Entries overtake records, so the record may have died with the node that wrote the entry.
@@ -116,7 +116,7 @@ class Alarms:
             self._checks.write_last_alerts(fired)
         return results
 
-    def _fire_if_due(self, status: Status, horizon_ms: int, wall_ms: int) -> _Fired | None:
+    def _fire_if_due(self, status: KnownCheck, horizon_ms: int, wall_ms: int) -> _Fired | None:
         """Store the record that this check posts next, or else move its timer and return None.
 
         The timer may be older than the status, so each kind of record has its time checked again.
@@ -129,7 +129,7 @@ class Alarms:
         return self._alert(status, horizon_ms, wall_ms)
 
     def _post_held_failure(
-        self, status: Status, held: HeldFailure, horizon_ms: int, wall_ms: int
+        self, status: KnownCheck, held: HeldFailure, horizon_ms: int, wall_ms: int
     ) -> _Fired | None:
         if status.paused_until:
             self.due.set(status.name, status.paused_until)
@@ -140,7 +140,9 @@ class Alarms:
         time_stamp = self._schedule(status).keep_alive(held.planned, horizon_ms)
         return _Fired(self._checks.held_failures.post(status, held, time_stamp, wall_ms, self.origins))
 
-    def _remind_of_failure(self, status: Status, due_ms: int, horizon_ms: int, wall_ms: int) -> _Fired | None:
+    def _remind_of_failure(
+        self, status: KnownCheck, due_ms: int, horizon_ms: int, wall_ms: int
+    ) -> _Fired | None:
         at_ms = max(due_ms, status.paused_until)
         if at_ms > horizon_ms:
             self.due.set(status.name, at_ms)
@@ -153,7 +155,7 @@ class Alarms:
             return _Fired(result)
         return _Fired(result, failures.reminded(time_stamp))
 
-    def _alert(self, status: Status, horizon_ms: int, wall_ms: int) -> _Fired | None:
+    def _alert(self, status: KnownCheck, horizon_ms: int, wall_ms: int) -> _Fired | None:
         """Store the alarm or a reminder of a late check."""
         schedule = self._schedule(status)
         needed_ms = schedule.horizon_needed_ms(horizon_ms, wall_ms)
@@ -184,7 +186,7 @@ class Alarms:
                 self._note_indexed_plan(name, wall_ms)
                 self._set_timer(name, wall_ms)
 
-    def note_report(self, plan: Plan, wall_ms: int) -> None:
+    def note_report(self, plan: StoredPlan, wall_ms: int) -> None:
         """Take the plan as the newest report of its check, if it is that, and move the timer."""
         if self._checks.merge_report(plan, wall_ms):
             self._set_timer(plan.name, wall_ms)
@@ -214,7 +216,7 @@ class Alarms:
             return self._admission.store_own(*draft, wall_ms).result
         return self.origins.raise_alert(draft, wall_ms)
 
-    def _schedule(self, status: Status) -> AlertSchedule:
+    def _schedule(self, status: KnownCheck) -> AlertSchedule:
         return AlertSchedule(status.check, status.report, status.last_alert, self._ttl_ms)
 
     def _avoid_taken_id(self, report: Report, alert: LastAlert, wall_ms: int) -> LastAlert:
@@ -226,7 +228,7 @@ class Alarms:
             return alert
         return replace(alert, until=max(alert.until, report.due_at + 1), time_stamp=report.due_at + 1)
 
-    def _draft(self, status: Status, alert: LastAlert) -> Draft:
+    def _draft(self, status: KnownCheck, alert: LastAlert) -> Draft:
         report = self._checks.legacy.rank_alert(status, alert.time_stamp)
         if alert.time_stamp == report.due_at:
             return message_of(self._checks.plan_of(status._replace(report=report)))

@@ -6,7 +6,7 @@ about the same time choose the same one, and make one record.
 
 from typing import Final, NamedTuple
 
-from node.apps.alerts.checks.entries import Check, LastAlert, Report
+from node.apps.alerts.checks.entries import LastAlert, Report, StoredCheck
 
 # The longest step by which the time stamp of an old alarm moves forward.
 STEP_MS_MAX: Final = 30 * 60_000
@@ -15,7 +15,7 @@ STEP_MS_MAX: Final = 30 * 60_000
 class AlertSchedule(NamedTuple):
     """The alerts that follow `report`. `last_alert` is None until its alarm is stored."""
 
-    check: Check
+    check: StoredCheck
     report: Report
     last_alert: LastAlert | None
     cluster_ttl_ms: int

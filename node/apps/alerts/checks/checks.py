@@ -19,24 +19,24 @@ from node.apps.alerts.checks.entries import (
     LAST_ALERT,
     OUTPUT,
     PAUSE,
-    Check,
     HeldFailure,
     LastAlert,
     Report,
+    StoredCheck,
 )
 from node.apps.alerts.checks.future_reports import FAULT, FutureReports
 from node.apps.alerts.checks.held_failures import HeldFailures
-from node.apps.alerts.checks.history import LatePeriod
+from node.apps.alerts.checks.history import ReportGap
 from node.apps.alerts.checks.legacy import LegacyPlans
 from node.apps.alerts.checks.notice_queue import NoticeQueue
 from node.apps.alerts.checks.outputs import Outputs
 from node.apps.alerts.checks.pauses import Pauses, is_prefix
 from node.apps.alerts.checks.reports import Reports
 from node.apps.alerts.checks.starts import Starts
-from node.apps.alerts.checks.state import Status, status_of
+from node.apps.alerts.checks.state import KnownCheck, status_of
 from node.apps.alerts.plans import order
 from node.apps.alerts.plans.index import PlanIndex
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.plans.plan import StoredPlan
 from node.names.sorted_names import SortedNames
 from storage import Store
 from validator import Record
@@ -105,8 +105,8 @@ class Checks:
         """A value that changes whenever a `status` does, unless only the time has changed that."""
         return self._table.hashes, self._index.version
 
-    def definition(self, name: str) -> Check | None:
-        return read_value(self._table.of_kind(CHECK).get(name), Check)
+    def definition(self, name: str) -> StoredCheck | None:
+        return read_value(self._table.of_kind(CHECK).get(name), StoredCheck)
 
     def is_expected(self, name: str) -> bool:
         """Return whether the name has a definition, or a report as its plan."""
@@ -124,11 +124,11 @@ class Checks:
         check = self.definition(name)
         return check is not None and check.schedule.values
 
-    def owns(self, plan: Plan) -> bool:
+    def owns(self, plan: StoredPlan) -> bool:
         """Return whether this is a report about whose alarm the entries decide, and not the plan itself."""
         return plan.expects and not self.legacy.includes(plan)
 
-    def status(self, name: str, wall_ms: int) -> Status | None:
+    def status(self, name: str, wall_ms: int) -> KnownCheck | None:
         """Return what is known of a check or a legacy plan, or None if the name is neither."""
         check = self.definition(name)
         if check is None:
@@ -152,7 +152,7 @@ class Checks:
             return status
         return status._replace(held=replace(held, planned=report.planned))
 
-    def under(self, prefix: str, after: str, wall_ms: int) -> Iterator[Status]:
+    def under(self, prefix: str, after: str, wall_ms: int) -> Iterator[KnownCheck]:
         """Yield the status of each name that begins with `prefix` and sorts after `after`, in order."""
         for name in merge(self.names(prefix, after), self.legacy.names(prefix, after)):
             status = self.status(name, wall_ms)
@@ -163,12 +163,12 @@ class Checks:
         """Yield the names of the defined checks, sorted."""
         return self._names.under(prefix, after)
 
-    def plan_of(self, status: Status) -> Plan:
+    def plan_of(self, status: KnownCheck) -> StoredPlan:
         """Return the plan whose message is the alarm of this check."""
         stored = self.legacy.stored_plan(status)
         return stored or messages.plan_of(status.name, status.check, status.report)
 
-    def last_plan(self, name: str, wall_ms: int) -> Plan | None:
+    def last_plan(self, name: str, wall_ms: int) -> StoredPlan | None:
         """Return the newest report of a defined check as a plan, also after the index has forgotten it."""
         check = self.definition(name)
         if check is None:
@@ -178,14 +178,14 @@ class Checks:
             return None
         return messages.plan_of(name, check, report)
 
-    def has_replaced(self, plan: Plan) -> bool:
+    def has_replaced(self, plan: StoredPlan) -> bool:
         """Return whether a report with an earlier time has taken the place of the one in this plan."""
         report = read_value(self._table.of_kind(REPORT).get(plan.name), Report)
         if report is None or plan.planned <= report.planned:
             return False
         return self.reports.history(plan.name).has_replaced(plan.planned, plan.since)
 
-    def _report(self, name: str, check: Check) -> Report:
+    def _report(self, name: str, check: StoredCheck) -> Report:
         """Return the newest report. Until one has arrived, the time of the definition stands for it."""
         report = read_value(self._table.of_kind(REPORT).get(name), Report)
         if report is not None:
@@ -223,7 +223,7 @@ class Checks:
             return ""
         return self._table.limit_met(f"{CHECK}/{name}", VALUE_BYTES_MAX)
 
-    def define(self, plan: Plan, check: Check, wall_ms: int, *, is_guess: bool = False) -> str:
+    def define(self, plan: StoredPlan, check: StoredCheck, wall_ms: int, *, is_guess: bool = False) -> str:
         """Write the definition if it differs, with the report of `plan`. Return a warning, if any.
 
         Its version is the time of that report, so an old plan cannot undo a later edit or retraction. A guess
@@ -242,7 +242,7 @@ class Checks:
             self._write([definition] if report is None else [report, definition])
         return warning
 
-    def _is_defined_as(self, name: str, check: Check) -> bool:
+    def _is_defined_as(self, name: str, check: StoredCheck) -> bool:
         held = self.definition(name)
         if held is None:
             return False
@@ -251,7 +251,7 @@ class Checks:
             schedule = replace(schedule, tz=check.schedule.tz)
         return replace(held, schedule=schedule, stated=0, calendar_since=0) == check
 
-    def fit(self, name: str, check: Check) -> tuple[Check, str]:
+    def fit(self, name: str, check: StoredCheck) -> tuple[StoredCheck, str]:
         """Return a definition that fits into an entry and into the checks' quota, and a warning, if any.
 
         The schedule is always taken.
@@ -269,7 +269,7 @@ class Checks:
             return check, warning
         return shorter, f"{limit}, so the check keeps its earlier texts; {QUOTAS[CHECK].fix}"
 
-    def define_without_report(self, name: str, check: Check, at_ms: int, wall_ms: int) -> list[str]:
+    def define_without_report(self, name: str, check: StoredCheck, at_ms: int, wall_ms: int) -> list[str]:
         """Write a definition without a report, if it differs. Return the keys that were written.
 
         A new check has no results, and is due as after a report at `at_ms`. Each node derives that from the
@@ -307,7 +307,7 @@ class Checks:
         self._write([self._table.tombstone(key, wall_ms) for key in keys])
         return keys
 
-    def end_by_post(self, status: Status, cause: str, wall_ms: int) -> str:
+    def end_by_post(self, status: KnownCheck, cause: str, wall_ms: int) -> str:
         """End a check because a client has replaced or retracted its alarm, and queue a notice that says so.
 
         Return the warning for that client. A check that takes values goes on, and the result is empty.
@@ -319,7 +319,7 @@ class Checks:
         self.notices.add(messages.ended(status.name, text, wall_ms))
         return f"{text}; run dayfly expect again, with --values if values are to count as reports"
 
-    def report_by_value(self, value: Record, status: Status, wall_ms: int) -> Plan | None:
+    def report_by_value(self, value: Record, status: KnownCheck, wall_ms: int) -> StoredPlan | None:
         """Return the report that this value counts as, or None. Queue the recovery if one is due."""
         name, check = status.name, status.check
         if not check.schedule.values or ending_of(value):
@@ -423,7 +423,7 @@ class Checks:
                 # The least version that replaces it loses against any later edit or retraction.
                 self._write([self._table.edit(entry.key, replace(check, stated=report.planned + 1), 0)])
 
-    def merge_report(self, plan: Plan, wall_ms: int) -> bool:
+    def merge_report(self, plan: StoredPlan, wall_ms: int) -> bool:
         """Add the report in a plan, if it has one, to its check. Return whether that has changed anything.
 
         Every node derives the same entry from the plan, so the entry is not flooded.
@@ -451,7 +451,7 @@ class Checks:
         stored = {name: self.future_reports.to_store(name, alert) for name, alert in alerts.items()}
         self._write([edit(f"{LAST_ALERT}/{name}", alert, alert.until) for name, alert in stored.items()])
 
-    def _report_entry(self, plan: Plan, wall_ms: int) -> RegistryEntry | None:
+    def _report_entry(self, plan: StoredPlan, wall_ms: int) -> RegistryEntry | None:
         """Return the entry for the report in this plan, or None if that changes nothing."""
         held = self._table.get(f"{REPORT}/{plan.name}")
         previous = read_value(held, Report)
@@ -469,11 +469,11 @@ class Checks:
             return self.reports.with_newest(plan, previous, replaced, self._late_period(plan, wall_ms))
         return self.reports.with_earlier(plan, previous)
 
-    def _late_period(self, plan: Plan, wall_ms: int) -> LatePeriod | None:
+    def _late_period(self, plan: StoredPlan, wall_ms: int) -> ReportGap | None:
         """Return the period for which the report in this plan was overdue, if it was."""
         if plan.since != plan.planned:
             return None  # The node that took the report found it punctual (`order.continuity`).
         last = self.last_plan(plan.name, wall_ms)
         if last is None or last.planned == _GUESS_VERSION or plan.planned < last.due_at:
             return None
-        return LatePeriod(last.planned, last.due_at, plan.planned)
+        return ReportGap(last.planned, last.due_at, plan.planned)

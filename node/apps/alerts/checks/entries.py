@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from cluster.registry.machines import TimeMs
 from node.apps.alerts.checks.schedule import Schedule
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.plans.plan import StoredPlan
 from validator.series import FAILED_TAG, tags_in, value_id
 
 # The kinds of entries. That of reports is in `cluster.registry.table`, which does not flood them.
@@ -22,7 +22,7 @@ Outcome = Literal["ok", "failed"]
 
 
 class Options(NamedTuple):
-    """What a client states about the failures of a check. See `Check`."""
+    """What a client states about the failures of a check. See `StoredCheck`."""
 
     failures: int = 0
     keep_output: bool = False
@@ -48,7 +48,7 @@ NO_OPTIONS: Final = Options()
 UNKNOWN_RUN: Final = GivenRun()
 
 
-class Check(Struct, frozen=True):
+class StoredCheck(Struct, frozen=True):
     """The definition of a check. `raw` and `attributes` are its alarm's, and `back` is its recovery.
 
     The last four fields are outside `schedule`, because release 0.3.0 drops what it does not know there.
@@ -81,7 +81,7 @@ class Report(Struct, frozen=True):
         results: the time and the outcome of the last reports, with the newest last.
         tolerated: the time of the last result, if that is a failure after which the check stays up. It is no
             flag, because release 0.3.0 copies it unchanged when it adds a result.
-        stated: the `Check.stated` from whose schedule `due_at` follows, if it is not that of the plan.
+        stated: the `StoredCheck.stated` from whose schedule `due_at` follows, if it is not that of the plan.
     """
 
     planned: TimeMs
@@ -128,7 +128,7 @@ class HeldFailure(Struct, frozen=True):
     is_retracted: bool = False
 
 
-class Pause(Struct, frozen=True):
+class StoredPause(Struct, frozen=True):
     """The times of a pause. `renewed` is when `until` was written, if that was after `since`."""
 
     since: TimeMs
@@ -136,13 +136,13 @@ class Pause(Struct, frozen=True):
     renewed: TimeMs = 0
 
 
-def outcome_of(plan: Plan) -> Outcome:
+def outcome_of(plan: StoredPlan) -> Outcome:
     if plan.run is not None:
         return "ok" if plan.run.exit == 0 else "failed"
     return "failed" if FAILED_TAG in tags_in(plan.attributes) else "ok"
 
 
-def report_of(plan: Plan, previous: Report | None) -> Report:
+def report_of(plan: StoredPlan, previous: Report | None) -> Report:
     """Return the report in a plan. Its result is added to those of the previous report."""
     attributes = plan.attributes
     results = [] if previous is None else list(previous.results)

@@ -20,9 +20,9 @@ from msgspec.structs import replace
 
 from cluster.registry.table import RegistryTable, read_value
 from node.apps.alerts.checks import messages
-from node.apps.alerts.checks.entries import LAST_ALERT, Check, LastAlert, Report
+from node.apps.alerts.checks.entries import LAST_ALERT, LastAlert, Report, StoredCheck
 from node.apps.alerts.checks.reports import Reports
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.plans.plan import StoredPlan
 from validator.series import value_id
 from validator.stored_time import is_from_the_future
 
@@ -82,7 +82,7 @@ class FutureReports:
         if replaced_ms and not self.includes(name, stored, wall_ms):
             self._notice(name, stored, replaced_ms)
 
-    def is_newer(self, plan: Plan, stored: Report, wall_ms: int) -> bool:
+    def is_newer(self, plan: StoredPlan, stored: Report, wall_ms: int) -> bool:
         """Return whether the report in a plan came after the stored one."""
         if not self.includes(plan.name, stored, wall_ms):
             return plan.planned > stored.planned
@@ -95,7 +95,7 @@ class FutureReports:
             return False
         return plan.planned > max((at for at in known_ms if at <= wall_ms), default=0)
 
-    def replaced_by(self, plan: Plan, stored: Report, wall_ms: int) -> list[int]:
+    def replaced_by(self, plan: StoredPlan, stored: Report, wall_ms: int) -> list[int]:
         """Return the times for `History.replaced`, if the report in this plan is to be the newest."""
         if not self.includes(plan.name, stored, wall_ms):
             return []
@@ -104,7 +104,7 @@ class FutureReports:
         return [*times_ms, *(at for at in (stored.since, stored.planned) if at > after_ms)]
 
     def read(
-        self, name: str, check: Check, stored: Report, alert: LastAlert | None, wall_ms: int
+        self, name: str, check: StoredCheck, stored: Report, alert: LastAlert | None, wall_ms: int
     ) -> tuple[Report, LastAlert | None]:
         """Return a report that this object `includes`, and its last alert, with times that count."""
         planned = self._noticed[name].at_ms

@@ -15,8 +15,8 @@ from node.apps.alerts.checks import messages, recovery
 from node.apps.alerts.checks.entries import HELD, HeldFailure
 from node.apps.alerts.checks.origins import Origins
 from node.apps.alerts.checks.outputs import Outputs
-from node.apps.alerts.checks.state import Status
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.checks.state import KnownCheck
+from node.apps.alerts.plans.plan import StoredPlan
 from node.apps.alerts.plans.records import PlanRecord
 from storage import Store
 from validator.label import join_label
@@ -40,7 +40,7 @@ class HeldFailures:
         self._admission = admission
         self._outputs = outputs
 
-    def hold(self, plan: Plan, text: str, before: Status | None, wall_ms: int) -> bool:
+    def hold(self, plan: StoredPlan, text: str, before: KnownCheck | None, wall_ms: int) -> bool:
         """Keep the failure that `plan` reports, and return True, unless subscribers know that the job fails.
 
         The result is also False if the registry has no room. `before` is the status before this report.
@@ -60,7 +60,7 @@ class HeldFailures:
         return True
 
     def post(
-        self, status: Status, held: HeldFailure, time_stamp: int, wall_ms: int, origins: Origins
+        self, status: KnownCheck, held: HeldFailure, time_stamp: int, wall_ms: int, origins: Origins
     ) -> PostResult:
         """Store the failure, with its text if that is still there. Every node makes the same record."""
         kept = self._store.get(_text_id(status.name, held.planned), wall_ms)

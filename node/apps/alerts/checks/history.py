@@ -39,7 +39,7 @@ _SLACK_MS: Final = 1_000
 _REPLACED_MAX: Final = RUNS_MAX + 10
 
 
-class Run(Struct, frozen=True, array_like=True, gc=False):
+class StoredRun(Struct, frozen=True, array_like=True, gc=False):
     """A run that ended at `at`. The other fields are those of `alerts.plans.plan.RunNote`."""
 
     at: TimeMs
@@ -57,7 +57,7 @@ class Run(Struct, frozen=True, array_like=True, gc=False):
         return self.exit != 0
 
 
-class LatePeriod(NamedTuple):
+class ReportGap(NamedTuple):
     """After the report at `previous`, the next one was due at `since`, and came only at `until`."""
 
     previous: TimeMs
@@ -89,22 +89,22 @@ class History(Struct, frozen=True, omit_defaults=True):
         late: the periods that one of `runs` has ended, with the newest last.
     """
 
-    runs: list[Run] = []
-    success: Run | None = None
-    failure: Run | None = None
+    runs: list[StoredRun] = []
+    success: StoredRun | None = None
+    failure: StoredRun | None = None
     failed_since: TimeMs = 0
     after: TimeMs = 0
-    later: list[Run] = []
+    later: list[StoredRun] = []
     replaced: list[TimeMs] = []
     senders: dict[str, int] = {}
-    late: list[LatePeriod] = []
+    late: list[ReportGap] = []
 
-    def sender_by_run(self) -> dict[Run, str]:
+    def sender_by_run(self) -> dict[StoredRun, str]:
         """Return the sender of each run that has one."""
         runs = self._numbered_runs()
         return {run: sender for sender, bits in self.senders.items() for bit, run in runs if bits >> bit & 1}
 
-    def with_senders(self, sender_by_run: Mapping[Run, str]) -> "History":
+    def with_senders(self, sender_by_run: Mapping[StoredRun, str]) -> "History":
         """Return this history with the given senders in place of its own."""
         senders: dict[str, int] = {}
         for bit, run in self._numbered_runs():
@@ -112,7 +112,7 @@ class History(Struct, frozen=True, omit_defaults=True):
                 senders[sender] = senders.get(sender, 0) | 1 << bit
         return replace(self, senders=senders)
 
-    def _numbered_runs(self) -> list[tuple[int, Run]]:
+    def _numbered_runs(self) -> list[tuple[int, StoredRun]]:
         runs = (self.success, self.failure, *self.runs, *self.later)
         return [(bit, run) for bit, run in enumerate(runs) if run is not None]
 
@@ -134,7 +134,7 @@ class History(Struct, frozen=True, omit_defaults=True):
             return True
         return since in self.replaced and planned < self.replaced[-1]
 
-    def find(self, id: str, *, has_failed: bool) -> Run | None:
+    def find(self, id: str, *, has_failed: bool) -> StoredRun | None:
         """Return the run with this id and this outcome."""
         if not id:
             return None
@@ -200,13 +200,13 @@ def joined(first: History, second: History, newest_ms: int, runs_max: int = RUNS
     return history.with_senders(senders)
 
 
-def _late_periods(periods: Iterable[LatePeriod], runs: list[Run], runs_max: int) -> list[LatePeriod]:
+def _late_periods(periods: Iterable[ReportGap], runs: list[StoredRun], runs_max: int) -> list[ReportGap]:
     """Return the periods that belong to the last runs, and that no run disproves.
 
     A node that was cut off has missed reports, and so may have taken a punctual one for late.
     """
     oldest_ms = runs[-runs_max].at if len(runs) >= runs_max else 0
-    by_end: dict[int, LatePeriod] = {}
+    by_end: dict[int, ReportGap] = {}
     for period in sorted(periods):
         following = bisect_right(runs, period.previous, key=lambda run: run.at)
         if following < len(runs) and oldest_ms <= period.until <= runs[following].at:
@@ -214,16 +214,16 @@ def _late_periods(periods: Iterable[LatePeriod], runs: list[Run], runs_max: int)
     return [by_end[until] for until in sorted(by_end)][-runs_max:]
 
 
-def _last_of_each(runs: list[Run]) -> tuple[Run | None, Run | None]:
+def _last_of_each(runs: list[StoredRun]) -> tuple[StoredRun | None, StoredRun | None]:
     """Return the last success and the last failure."""
     success = next((run for run in reversed(runs) if not run.has_failed), None)
     failure = next((run for run in reversed(runs) if run.has_failed), None)
     return success, failure
 
 
-def _distinct(runs: Iterable[Run]) -> list[Run]:
+def _distinct(runs: Iterable[StoredRun]) -> list[StoredRun]:
     """Return the runs in order, each once. Of a run that was sent twice, the later report stays."""
-    by_time: dict[int, Run] = {}
+    by_time: dict[int, StoredRun] = {}
     for run in runs:
         held = by_time.setdefault(run.at, run)
         if held is not run and held != run:
@@ -233,7 +233,7 @@ def _distinct(runs: Iterable[Run]) -> list[Run]:
     return [run for run in ordered if not run.id or last_ms[run.id, run.exit == 0] == run.at]
 
 
-def _detail(run: Run) -> tuple[int, bytes]:
+def _detail(run: StoredRun) -> tuple[int, bytes]:
     """Order two accounts of one run by how much they tell. Earlier releases know only the outcome."""
     encoded = msgspec.json.encode(run)
     return len(encoded), encoded

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 
 from cluster.registry.table import RegistryTable, read_value
 from node.apps.alerts.checks import messages
-from node.apps.alerts.checks.entries import CHECK, Check, LastAlert, Report, report_of
+from node.apps.alerts.checks.entries import CHECK, LastAlert, Report, StoredCheck, report_of
 from node.apps.alerts.checks.pauses import Pauses
 from node.apps.alerts.checks.schedule import Schedule
-from node.apps.alerts.checks.state import Status, status_of
+from node.apps.alerts.checks.state import KnownCheck, status_of
 from node.apps.alerts.plans.index import PlanIndex
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.plans.plan import StoredPlan
 from validator.series import MISSING_TAG, tags_in
 
 
@@ -31,14 +31,14 @@ class LegacyPlans:
         table: RegistryTable,
         index: PlanIndex,
         pauses: Pauses,
-        define: Callable[[Plan, Check, int], object],
+        define: Callable[[StoredPlan, StoredCheck, int], object],
     ) -> None:
         self._table = table
         self._index = index
         self._pauses = pauses
         self._define = define
 
-    def includes(self, plan: Plan) -> bool:
+    def includes(self, plan: StoredPlan) -> bool:
         """Return whether this is a legacy plan: a report about which no entry decides."""
         if not plan.expects:
             return False
@@ -46,7 +46,7 @@ class LegacyPlans:
         if entry is None:
             return True
         if entry.value:
-            return read_value(entry, Check) is None
+            return read_value(entry, StoredCheck) is None
         # The check has ended. Only a later report counts, from a node that cannot know of that: a report
         # under a definition has the tag.
         is_later = bool(plan.raw) and plan.planned > entry.version
@@ -59,7 +59,7 @@ class LegacyPlans:
             if plan.expects and plan.name not in defined:
                 yield plan.name
 
-    def status(self, name: str, wall_ms: int) -> Status | None:
+    def status(self, name: str, wall_ms: int) -> KnownCheck | None:
         """Return the legacy plan of this name as a check, or None if it has none."""
         plan = self._index.get(name)
         if plan is None or not self.includes(plan):
@@ -70,7 +70,7 @@ class LegacyPlans:
         paused_until = self._pauses.until(name, wall_ms)
         return status_of(name, _guess_check(plan), report_of(plan, None), last_alert, paused_until, wall_ms)
 
-    def take_over(self, plan: Plan, wall_ms: int) -> None:
+    def take_over(self, plan: StoredPlan, wall_ms: int) -> None:
         """Define a check from a legacy plan whose alarm is paused or too old. Other plans are left alone.
 
         A plan can only fire at its due time. A check waits for the end of a pause, and is never too old.
@@ -78,11 +78,11 @@ class LegacyPlans:
         if self.includes(plan):
             self._define(plan, _guess_check(plan), wall_ms)
 
-    def awaits_take_over(self, plan: Plan, wall_ms: int) -> bool:
+    def awaits_take_over(self, plan: StoredPlan, wall_ms: int) -> bool:
         """Return whether this is a legacy plan with an overdue alarm, which is kept however old it is."""
         return bool(plan.raw) and plan.due_at <= wall_ms and self.includes(plan)
 
-    def stored_plan(self, status: Status) -> Plan | None:
+    def stored_plan(self, status: KnownCheck) -> StoredPlan | None:
         """Return the plan that earlier releases fire for this report. It may have a text of its own."""
         plan = self._index.get(status.name)
         if plan is not None and plan.raw and plan.expects and plan.planned == status.report.planned:
@@ -90,7 +90,7 @@ class LegacyPlans:
             return plan if not status.report.stated else None
         return None
 
-    def rank_alert(self, status: Status, time_stamp: int) -> Report:
+    def rank_alert(self, status: KnownCheck, time_stamp: int) -> Report:
         """Return the report by which an alert with this time stamp must rank.
 
         If an earlier release has taken a value or a cancel since the report, it has left an empty plan. It
@@ -102,8 +102,8 @@ class LegacyPlans:
         return status.report
 
 
-def _guess_check(plan: Plan) -> Check:
+def _guess_check(plan: StoredPlan) -> StoredCheck:
     within_ms = round(plan.due_at - plan.planned, -3)
     raw = plan.raw or messages.alarm_text(plan.name, within_ms)
     attributes = messages.own_attributes(plan.attributes)
-    return Check(Schedule(within_ms), raw, messages.back_text(plan.name), attributes)
+    return StoredCheck(Schedule(within_ms), raw, messages.back_text(plan.name), attributes)

@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from hashlib import sha256
 
-from node.apps.alerts.checks.entries import Check, Report
+from node.apps.alerts.checks.entries import Report, StoredCheck
 from node.apps.alerts.checks.history import Streak
-from node.apps.alerts.plans.plan import Draft, Plan
+from node.apps.alerts.plans.plan import Draft, StoredPlan
 from node.inputs.duration import rough_duration_text
 from node.inputs.run import failure_heading
 from validator.label import join_label
@@ -52,10 +52,10 @@ def own_attributes(attributes: Mapping[str, str]) -> dict[str, str]:
     return kept
 
 
-def plan_of(name: str, check: Check, report: Report) -> Plan:
+def plan_of(name: str, check: StoredCheck, report: Report) -> StoredPlan:
     """Return the plan that the report was made from, if the definition has not changed since."""
     label = _label(check, report, report.series)
-    return Plan(
+    return StoredPlan(
         name=name,
         planned=report.planned,
         since=report.since,
@@ -68,7 +68,9 @@ def plan_of(name: str, check: Check, report: Report) -> Plan:
     )
 
 
-def later_alarm(name: str, check: Check, report: Report, time_stamp: int, *, is_reminder: bool) -> Draft:
+def later_alarm(
+    name: str, check: StoredCheck, report: Report, time_stamp: int, *, is_reminder: bool
+) -> Draft:
     """Return a reminder, or the alarm with a time stamp after its due time."""
     id, series = value_id(name, id_suffix(report.id, time_stamp))
     if not is_reminder:
@@ -77,7 +79,7 @@ def later_alarm(name: str, check: Check, report: Report, time_stamp: int, *, is_
     return Draft(id, text, _label(check, report, series, REMINDER_TAG), time_stamp)
 
 
-def held_failure(name: str, check: Check, report: Report, text: str, time_stamp: int) -> Draft:
+def held_failure(name: str, check: StoredCheck, report: Report, text: str, time_stamp: int) -> Draft:
     """Return the failure that a pause has held back.
 
     It must not outrank its report, because a later post ends a check. So it comes just before the report, as
@@ -90,7 +92,7 @@ def held_failure(name: str, check: Check, report: Report, text: str, time_stamp:
     return Draft(id, text, join_label(attributes | {"planned": str(report.planned)}), time_stamp)
 
 
-def failure_reminder(name: str, check: Check, report: Report, streak: Streak, time_stamp: int) -> Draft:
+def failure_reminder(name: str, check: StoredCheck, report: Report, streak: Streak, time_stamp: int) -> Draft:
     """Return the reminder of a failed check. It has no output, and ranks as its report does."""
     id, series = value_id(name, id_suffix(streak.since, time_stamp, name))
     text = (
@@ -101,7 +103,7 @@ def failure_reminder(name: str, check: Check, report: Report, streak: Streak, ti
     return Draft(id, text, label, time_stamp)
 
 
-def recovery(name: str, check: Check, time_stamp: int) -> Draft:
+def recovery(name: str, check: StoredCheck, time_stamp: int) -> Draft:
     id, series = value_id(name, id_suffix(time_stamp, name, check.back))
     return Draft(id, check.back, join_label({"series": series, "tags": RECOVERED_TAG}), time_stamp)
 
@@ -114,7 +116,7 @@ def ended(name: str, text: str, wall_ms: int) -> Draft:
     return Draft(id_under(name, id_suffix(wall_ms, name)), text, join_label({"tags": ENDED_TAG}), wall_ms)
 
 
-def _label(check: Check, report: Report, series: str, *tags: str) -> str:
+def _label(check: StoredCheck, report: Report, series: str, *tags: str) -> str:
     attributes = tagged(check.attributes, MISSING_TAG)
     if report.has_failed:
         attributes = tagged(attributes, FAILED_TAG)

@@ -1,4 +1,4 @@
-"""The end of a check's last failure, which `Check.keep_output` keeps in `output/NAME`.
+"""The end of a check's last failure, which `StoredCheck.keep_output` keeps in `output/NAME`.
 
 The node that takes the failure writes the entry. Every node erases it as soon as it sees a reason to, because
 the node that caused it may be of a release without this entry:
@@ -20,7 +20,7 @@ from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.machines import TimeMs
 from cluster.registry.quotas import QUOTAS
 from cluster.registry.table import RegistryTable, read_value
-from node.apps.alerts.checks.entries import CHECK, OUTPUT, Check
+from node.apps.alerts.checks.entries import CHECK, OUTPUT, StoredCheck
 from node.apps.alerts.checks.reports import Reports
 from node.inputs.output import last_bytes
 from node.inputs.run import without_heading
@@ -117,7 +117,7 @@ class Outputs:
     def _is_unwanted(self, name: str, output: Output) -> bool:
         definition = self._table.get(f"{CHECK}/{name}")
         if definition is not None and definition.version >= output.defined:
-            check = read_value(definition, Check)
+            check = read_value(definition, StoredCheck)
             if check is None or not check.keep_output:
                 return True
         failure = self._reports.history(name).failure

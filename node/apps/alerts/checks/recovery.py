@@ -11,14 +11,14 @@ A pause does not hold a recovery back. A failure that a pause still holds gets n
 it is retracted instead.
 """
 
-from node.apps.alerts.checks.state import Status
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.checks.state import KnownCheck
+from node.apps.alerts.plans.plan import StoredPlan
 from validator import Record
 from validator.series import is_planned
 
 
 def is_due_for_request(
-    status: Status | None, previous: Plan | None, newest: Record | None, at_ms: int
+    status: KnownCheck | None, previous: StoredPlan | None, newest: Record | None, at_ms: int
 ) -> bool:
     """Return whether a successful report at `at_ms` posts a recovery.
 
@@ -40,7 +40,7 @@ def is_due_for_request(
     return newest is not None and is_planned(newest)
 
 
-def is_due_for_value(status: Status) -> bool:
+def is_due_for_value(status: KnownCheck) -> bool:
     """Return whether a value that counts as a report posts a recovery.
 
     To be late is not enough here. A node that gets the value after a delay would take it for late, and post a
@@ -49,7 +49,7 @@ def is_due_for_value(status: Status) -> bool:
     return has_open_alert(status)
 
 
-def has_open_alert(status: Status) -> bool:
+def has_open_alert(status: KnownCheck) -> bool:
     """Return whether an alarm or a failure was posted since the last success."""
     if status.last_alert is not None:
         return True

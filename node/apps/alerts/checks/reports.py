@@ -17,9 +17,17 @@ from msgspec.structs import asdict, replace
 
 from cluster.protocol.table_messages import VALUE_BYTES_MAX, RegistryEntry
 from cluster.registry.table import REPORT, RegistryTable, read_value
-from node.apps.alerts.checks.entries import CHECK, RESULTS_MAX, Check, Outcome, Report, outcome_of, report_of
-from node.apps.alerts.checks.history import History, LatePeriod, Run, joined
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.checks.entries import (
+    CHECK,
+    RESULTS_MAX,
+    Outcome,
+    Report,
+    StoredCheck,
+    outcome_of,
+    report_of,
+)
+from node.apps.alerts.checks.history import History, ReportGap, StoredRun, joined
+from node.apps.alerts.plans.plan import StoredPlan
 from validator.stored_time import is_from_the_future
 
 _EXITS: Final[dict[Outcome, int | str]] = {"ok": 0, "failed": ""}
@@ -33,7 +41,7 @@ class _WithHistory(Report, frozen=True):
 
 class _HistoryOutline(Struct):
     senders: dict[str, int] = {}
-    late: list[LatePeriod] = []
+    late: list[ReportGap] = []
 
 
 class _Outline(Struct):
@@ -65,10 +73,10 @@ class Reports:
 
     def with_newest(
         self,
-        plan: Plan,
+        plan: StoredPlan,
         previous: Report | None,
         replaced: Sequence[int] = (),
-        late: LatePeriod | None = None,
+        late: ReportGap | None = None,
     ) -> RegistryEntry:
         """Return the entry in which this plan is the newest report.
 
@@ -81,7 +89,7 @@ class Reports:
         added = added.with_senders({run: plan.sender})
         return self._entry(plan.name, report_of(plan, previous), self.history(plan.name), added)
 
-    def with_earlier(self, plan: Plan, newest: Report) -> RegistryEntry | None:
+    def with_earlier(self, plan: StoredPlan, newest: Report) -> RegistryEntry | None:
         """Return the entry with the run of a plan that has arrived late, or None if that changes nothing."""
         # A plan that has lost its text and has no note does not tell the outcome.
         if not plan.raw and plan.run is None:
@@ -99,7 +107,7 @@ class Reports:
             return None  # There is no room for what the plan adds.
         return entry
 
-    def as_stated(self, name: str, report: Report, check: Check) -> RegistryEntry:
+    def as_stated(self, name: str, report: Report, check: StoredCheck) -> RegistryEntry:
         """Return the entry with the due time that a definition without a report gives to this one."""
         # The former `stated` may be from a clock that was ahead, and would then outrank this one.
         report = replace(report, stated=min(report.stated, max(check.stated - 1, 0)))
@@ -132,7 +140,7 @@ class Reports:
             self.merge(entry)
 
     def _entry(
-        self, name: str, report: Report, held: History, added: History, check: Check | None = None
+        self, name: str, report: Report, held: History, added: History, check: StoredCheck | None = None
     ) -> RegistryEntry:
         """Return the entry with both histories.
 
@@ -166,8 +174,8 @@ class Reports:
         value = _WithHistory(**fields, history=history)
         return self._table.edit(f"{REPORT}/{name}", value, report.planned + 1)
 
-    def _definition(self, name: str) -> Check | None:
-        return read_value(self._table.of_kind(CHECK).get(name), Check)
+    def _definition(self, name: str) -> StoredCheck | None:
+        return read_value(self._table.of_kind(CHECK).get(name), StoredCheck)
 
 
 def _history_in(entry: RegistryEntry | None) -> History:
@@ -184,7 +192,9 @@ def _history_in(entry: RegistryEntry | None) -> History:
     if known_ms == report.planned:
         return history
     added = [
-        Run(at, _EXITS[outcome]) for at, outcome in report.results if at > known_ms or at == report.planned
+        StoredRun(at, _EXITS[outcome])
+        for at, outcome in report.results
+        if at > known_ms or at == report.planned
     ]
     return joined(history, History(added), report.planned)
 
@@ -196,7 +206,7 @@ def _content(entry: RegistryEntry) -> tuple[int, History]:
     return due_at, _history_in(entry)
 
 
-def _with_due_time(report: Report, check: Check | None) -> Report:
+def _with_due_time(report: Report, check: StoredCheck | None) -> Report:
     """Return the report with the due time of a schedule that was stated after it.
 
     A check that was late by then keeps its due time, because only a report ends an alarm.
@@ -209,12 +219,12 @@ def _with_due_time(report: Report, check: Check | None) -> Report:
     return replace(report, due_at=due_at, stated=check.stated)
 
 
-def _run_of(plan: Plan) -> Run:
+def _run_of(plan: StoredPlan) -> StoredRun:
     note = plan.run
     if note is None:
-        return Run(plan.planned, _EXITS[outcome_of(plan)])
-    return Run(plan.planned, note.exit, note.took, note.id, 1 if note.is_tolerated else 0)
+        return StoredRun(plan.planned, _EXITS[outcome_of(plan)])
+    return StoredRun(plan.planned, note.exit, note.took, note.id, 1 if note.is_tolerated else 0)
 
 
-def _outcome(run: Run) -> Outcome:
+def _outcome(run: StoredRun) -> Outcome:
     return "failed" if run.has_failed else "ok"

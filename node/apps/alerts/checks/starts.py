@@ -18,10 +18,10 @@ from typing import Final, NamedTuple
 
 from node.admission import Admission
 from node.apps.alerts.checks.entries import GivenRun
-from node.apps.alerts.checks.history import History, Run, dated_ids, short_id
+from node.apps.alerts.checks.history import History, StoredRun, dated_ids, short_id
 from node.apps.alerts.checks.messages import id_suffix
 from node.apps.alerts.checks.reports import Reports
-from node.apps.alerts.checks.state import Status
+from node.apps.alerts.checks.state import KnownCheck
 from node.apps.alerts.plans.plan import Lifetimes
 from node.inputs.run import RUNS_MAX
 from storage import Store
@@ -56,7 +56,7 @@ class Starts:
         # By the name of the check, its open starts, oldest first. No two have the same run id.
         self._open: dict[str, list[Start]] = {}
 
-    def add(self, status: Status, run: GivenRun, at_ms: int, wall_ms: int) -> None:
+    def add(self, status: KnownCheck, run: GivenRun, at_ms: int, wall_ms: int) -> None:
         """Store a start.
 
         It lives for two periods, but at least as long as a plan, so that frequent jobs do not fill the store.
@@ -108,7 +108,7 @@ class Starts:
             if _is_open(start, history):
                 self._open.setdefault(name, []).append(start._replace(checked_ms=max(start.at, newest_ms)))
 
-    def took_ms(self, status: Status, run_id: str, wall_ms: int) -> int | None:
+    def took_ms(self, status: KnownCheck, run_id: str, wall_ms: int) -> int | None:
         """Return the time since the start of the run that ends now, or None if it has no start."""
         start = self._newest_pending(status, wall_ms)
         if run_id and (start is None or start.id != _unnamed_id(status.name, run_id, start.time_stamp)):
@@ -120,7 +120,7 @@ class Starts:
             return None
         return max(wall_ms - start.time_stamp, 0)
 
-    def _newest_pending(self, status: Status, wall_ms: int) -> Record | None:
+    def _newest_pending(self, status: KnownCheck, wall_ms: int) -> Record | None:
         """Return the newest start, unless it has expired or belongs to a run that has reported."""
         start = self._newest.get(status.name)
         if start is None or start.time_stamp <= status.report.planned:
@@ -140,7 +140,7 @@ def _is_open(start: Start, history: History) -> bool:
     return not any(_is_end(start, run, senders.get(run, "")) for run in history.runs)
 
 
-def _is_end(start: Start, run: Run, sender: str) -> bool:
+def _is_end(start: Start, run: StoredRun, sender: str) -> bool:
     """Return whether a ping has ended the run of this start."""
     # A node whose clock is behind can stamp the end before the start. It then notes a run time of 0.
     skew_ms = FUTURE_MS_MAX if run.took == 0 else 0

@@ -2,7 +2,7 @@
 
 from typing import Final, Literal, NamedTuple
 
-from node.apps.alerts.checks.entries import Check, HeldFailure, LastAlert, Report
+from node.apps.alerts.checks.entries import HeldFailure, LastAlert, Report, StoredCheck
 from node.apps.alerts.checks.history import Streak
 from validator.stored_time import is_from_the_future
 
@@ -11,7 +11,7 @@ State = Literal["up", "late", "failed", "paused"]
 _FROM_THE_FUTURE: Final = "its last report is stamped in the future, so it cannot ring"
 
 
-class Status(NamedTuple):
+class KnownCheck(NamedTuple):
     """What is known of one check.
 
     Attributes:
@@ -26,7 +26,7 @@ class Status(NamedTuple):
 
     name: str
     state: State
-    check: Check
+    check: StoredCheck
     report: Report
     last_alert: LastAlert | None
     paused_until: int
@@ -61,16 +61,16 @@ def state_of(
 
 def status_of(
     name: str,
-    check: Check,
+    check: StoredCheck,
     report: Report,
     last_alert: LastAlert | None,
     paused_until: int,
     wall_ms: int,
     lead_ms: int = 0,
-) -> Status:
+) -> KnownCheck:
     """Return the status that follows from these entries."""
     state = state_of(report, last_alert, paused_until, wall_ms, lead_ms)
     fault = _FROM_THE_FUTURE if is_from_the_future(report.planned, wall_ms) else ""
     unpaused = state_of(report, last_alert, 0, wall_ms, lead_ms)
     open_alert = unpaused if unpaused in ("late", "failed") else None
-    return Status(name, state, check, report, last_alert, paused_until, fault, open_alert)
+    return KnownCheck(name, state, check, report, last_alert, paused_until, fault, open_alert)

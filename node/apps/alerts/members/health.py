@@ -42,7 +42,7 @@ _TEXT_CHARS_MAX: Final = 240
 _ORPHAN_MS: Final = 3_600_000
 
 
-class Finding(NamedTuple):
+class HealthFinding(NamedTuple):
     """What a check has found.
 
     Attributes:
@@ -57,13 +57,13 @@ class Finding(NamedTuple):
     brief: str = "needs attention"
 
 
-def failure_finding(part: str) -> Finding:
+def failure_finding(part: str) -> HealthFinding:
     text = f"has an internal error in its {part}"
-    return Finding(part, text, part in _PARTS_FOR_ALARMS, text)
+    return HealthFinding(part, text, part in _PARTS_FOR_ALARMS, text)
 
 
 class NodeTrouble(Struct, frozen=True):
-    """A `Finding`, and `since` when the node has had it, in Unix milliseconds by its own clock."""
+    """A `HealthFinding`, and `since` when the node has had it, in Unix milliseconds by its own clock."""
 
     kind: str
     text: str
@@ -117,7 +117,7 @@ class Health:
         reached: Callable[[], Collection[str]],
         failed_parts: Collection[str] = (),
     ) -> None:
-        self.checks: list[Callable[[], Finding | None]] = []
+        self.checks: list[Callable[[], HealthFinding | None]] = []
         self.own: tuple[NodeTrouble, ...] = ()
         self._node_id = node_id
         self._name = name
@@ -192,7 +192,7 @@ class Health:
         if entries:
             self._write(entries)
 
-    def _trouble_of(self, found: Finding, wall_ms: int) -> NodeTrouble:
+    def _trouble_of(self, found: HealthFinding, wall_ms: int) -> NodeTrouble:
         for trouble in self.own:
             if trouble.kind == found.kind:
                 return replace(trouble, stops_alarms=found.stops_alarms)

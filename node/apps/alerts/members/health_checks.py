@@ -7,7 +7,7 @@ from typing import Final
 
 from cluster.protocol.engine_io import Now
 from node.apps.alerts.members.alarm_parts import LATE, MACHINES
-from node.apps.alerts.members.health import CANNOT_WRITE, CLOCK, DISK, STORE, Finding
+from node.apps.alerts.members.health import CANNOT_WRITE, CLOCK, DISK, STORE, HealthFinding
 from node.apps.alerts.plans.plan import TEXT_BYTES_MAX
 from node.replication.capacity import is_store_full
 from storage import MemoryStore, Store
@@ -25,16 +25,18 @@ _NAMED_SHARE: Final = 0.25
 _TOPIC_CHARS_MAX: Final = 64
 
 
-def disk_finding(journal_error: str, registry_error: str) -> Finding | None:
+def disk_finding(journal_error: str, registry_error: str) -> HealthFinding | None:
     if journal_error:
-        return Finding(DISK, f"refuses posts: {journal_error}", True, CANNOT_WRITE)
+        return HealthFinding(DISK, f"refuses posts: {journal_error}", True, CANNOT_WRITE)
     if registry_error:
-        return Finding(DISK, f"cannot save checks and destinations: {registry_error}", False, CANNOT_WRITE)
+        return HealthFinding(
+            DISK, f"cannot save checks and destinations: {registry_error}", False, CANNOT_WRITE
+        )
     return None
 
 
-def clock_finding(error: str) -> Finding | None:
-    return Finding(CLOCK, f"refuses posts: {error}", True, "has a wrong clock") if error else None
+def clock_finding(error: str) -> HealthFinding | None:
+    return HealthFinding(CLOCK, f"refuses posts: {error}", True, "has a wrong clock") if error else None
 
 
 class StoreCheck:
@@ -46,7 +48,7 @@ class StoreCheck:
         self._full_s = -inf  # when the store was last seen full
         self._text = ""  # empty while there is no trouble
 
-    def __call__(self) -> Finding | None:
+    def __call__(self) -> HealthFinding | None:
         held = self._store.statistics()
         is_full = is_store_full(held.records, held.records_max, held.bytes, held.bytes_max)
         if is_full:
@@ -59,7 +61,7 @@ class StoreCheck:
                 self._text = ""
         if not self._text:
             return None
-        return Finding(STORE, self._text, is_full and not self._has_room_for_alarms(), "full")
+        return HealthFinding(STORE, self._text, is_full and not self._has_room_for_alarms(), "full")
 
     def _has_room_for_alarms(self) -> bool:
         """Return whether a dead machine and a late check can ring although the store is full."""

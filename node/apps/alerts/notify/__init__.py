@@ -24,7 +24,7 @@ Every node runs these stages for each rule:
                     settling           how long to wait for `Delivered` entries that are on their way
                     relinking          how long alarms wait for links, after a time without a way out
     what            backlog            the records that wait
-                    open_alerts        the corrections that wait, where `troubles` and `last_sent` differ
+                    open_alerts        waiting corrections, where `current_states` and `last_sent` differ
                     jobs               which of them go into the next request; `message` has the words
                     delay_notes        what a late message says of its delay
                     cut_off            one message for all, if most machines go missing at once

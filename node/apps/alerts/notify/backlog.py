@@ -21,11 +21,11 @@ from cluster.protocol.engine_io import Now
 from node.apps.alerts.checks import origins
 from node.apps.alerts.checks.checks import Checks
 from node.apps.alerts.members import notices
+from node.apps.alerts.notify.current_states import StateChange, change_in, is_about_health
 from node.apps.alerts.notify.message import DEFAULT_PRIORITY, priority_in
 from node.apps.alerts.notify.notification_log import KEY_BYTES, Delivered
 from node.apps.alerts.notify.rate_limit import CATEGORIES, OTHERS, NoticeCategories, category_for
 from node.apps.alerts.notify.rule import HIGHEST_PRIORITY, MACHINE_DOWN_PRIORITY, Rule
-from node.apps.alerts.notify.troubles import StateChange, change_in, is_about_health
 from storage import Store
 from validator import Record
 from validator.series import (

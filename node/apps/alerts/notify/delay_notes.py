@@ -1,9 +1,9 @@
-"""The note by which a late message says that it is late, and how long its trouble has lasted."""
+"""The note by which a late message says that it is late, and how long its alert has been open."""
 
 from typing import Final
 
 from node.apps.alerts.notify.backlog import Item
-from node.apps.alerts.notify.troubles import CurrentState
+from node.apps.alerts.notify.current_states import CurrentState
 from node.inputs.duration import rough_duration_text
 from validator.series import REMINDER_TAG, is_planned, tags_in
 
@@ -18,7 +18,7 @@ def for_record(item: Item, current: CurrentState | None, wall_ms: int) -> str:
     delay = f"delayed by {rough_duration_text(delay_ms)}" if is_delayed else ""
     if current is None or item.change is None or item.change.state == "up":
         return delay
-    if REMINDER_TAG in tags_in(item.record.attributes):  # Its text says how long the trouble has lasted.
+    if REMINDER_TAG in tags_in(item.record.attributes):  # Its text says how long the alert has been open.
         return delay
     lasted_ms = wall_ms - current.since_ms
     if current.state == item.change.state and is_planned(item.record) and lasted_ms > DELAYED_MS:

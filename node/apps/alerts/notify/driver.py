@@ -88,8 +88,8 @@ async def run_forwarder(
             if not forwarder.senders:
                 continue
             now = clock()
-            away = cluster.registry.machines.is_roaming
-            state = ClusterState(cluster.contacts(now), cluster.reached(), cluster.ready, away)
+            is_roaming = cluster.registry.machines.is_roaming
+            state = ClusterState(cluster.contacts(now), cluster.reached(), cluster.ready, is_roaming)
             jobs, probe = forwarder.tick(state, now)
             for sender, job in jobs:
                 nursery.start_soon(carry_out, sender, job)
@@ -117,7 +117,7 @@ async def _send(
             connect_s=connect_s,
         )
     except Exception as error:  # its text may have the URL
-        return Failure(f"internal error ({type(error).__name__})", away=True)
+        return Failure(f"internal error ({type(error).__name__})", unreachable=True)
 
 
 class _ForwardingLog:

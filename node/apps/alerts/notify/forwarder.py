@@ -11,13 +11,13 @@ from cluster.engine.contacts import Contacts
 from cluster.protocol.engine_io import Now, Probe
 from cluster.registry.table import read_value
 from node.apps.alerts.notify.context import ClusterState, NodeContext
+from node.apps.alerts.notify.current_states import CurrentStates
 from node.apps.alerts.notify.daily_limit import DailyLimit
 from node.apps.alerts.notify.jobs import Job
 from node.apps.alerts.notify.last_sent import forget_removed_rules
 from node.apps.alerts.notify.reasons import Reason
 from node.apps.alerts.notify.rule import DEFAULT_PREFIX, RULE, Rule
 from node.apps.alerts.notify.sender import RuleSender
-from node.apps.alerts.notify.troubles import Troubles
 from node.apps.alerts.plans import firing
 from validator import FUTURE_MS_MAX, Record
 from validator.series import NOTIFY_PREFIX
@@ -51,7 +51,7 @@ class Forwarder:
         self.senders: dict[str, RuleSender] = {}
         self.is_stopping = False
         self.context = context
-        self.troubles = Troubles(context)
+        self.states = CurrentStates(context)
         self._expired = expired
         self._url_error = url_error
         self._prefixes: tuple[str, ...] = ()
@@ -75,9 +75,7 @@ class Forwarder:
             elif key.isalnum() and len(key) <= _KEY_CHARS_MAX:
                 rule = read_value(entry, Rule)
                 if rule is not None:
-                    senders[key] = RuleSender(
-                        key, rule, self.context, self.troubles, self._url_error(rule.url)
-                    )
+                    senders[key] = RuleSender(key, rule, self.context, self.states, self._url_error(rule.url))
         self.senders = senders
         if not senders:
             self._expired = ()
@@ -99,7 +97,7 @@ class Forwarder:
                 sender.reason = Reason.STOPPING
         if self.is_stopping or not self.senders:
             return [], None
-        if cluster.is_ready and self.troubles.scan(now):
+        if cluster.is_ready and self.states.scan(now):
             forget_removed_rules(self.context)
         may_beat = self._may_beat(now)
         daily_limit = DailyLimit.of((sender.daily_count for sender in self.senders.values()), now.wall_ms)
@@ -114,7 +112,7 @@ class Forwarder:
         """Return the time until the next `tick`, unless something changes first."""
         if any(sender.is_behind for sender in self.senders.values()):
             return 0.0
-        if self.senders and self.troubles.is_scanning:
+        if self.senders and self.states.is_scanning:
             return POLL_S
         waits = [min(max(sender.wait_s(now), POLL_S), WAIT_S_MAX) for sender in self.senders.values()]
         return min(waits, default=inf)
@@ -135,7 +133,7 @@ class Forwarder:
             self._outdated.remove(key)
             if sender is not None:
                 self.senders[key] = RuleSender(
-                    key, sender.rule, self.context, self.troubles, sender.cannot_send
+                    key, sender.rule, self.context, self.states, sender.cannot_send
                 )
                 self.senders[key].continue_from(sender)
 

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from cluster.protocol.engine_io import Now
 from node.apps.alerts.notify.backlog import Backlog, Item
 from node.apps.alerts.notify.context import NodeContext
+from node.apps.alerts.notify.current_states import is_about_health
 from node.apps.alerts.notify.message import Message, own_message, summary
 from node.apps.alerts.notify.notification_log import (
     DELIVERED_ALARMS_MAX,
@@ -16,7 +17,6 @@ from node.apps.alerts.notify.notification_log import (
 )
 from node.apps.alerts.notify.rate_limit import BURST, OTHERS, LeakyBucket
 from node.apps.alerts.notify.rule import MACHINE_DOWN_PRIORITY, Rule
-from node.apps.alerts.notify.troubles import is_about_health
 
 # The time to resolve and connect. It is short while another node could take over, so that one without a
 # route soon gives way. But it is longer than the client's wait for one address of a name.

@@ -1,6 +1,6 @@
 """What a destination last heard of each check and machine: the entries `told/RULEKEY/NAME`.
 
-    no entry              it has heard of no trouble, or of its end
+    no entry              it has heard of no alert, or of its end
     late, failed, down    the service has accepted a message that says so
     maybe                 a request is open, or its answer was lost, or two messages have crossed
 
@@ -22,8 +22,8 @@ from msgspec import Struct
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import read_value
 from node.apps.alerts.notify.context import NodeContext
+from node.apps.alerts.notify.current_states import State, is_about_health
 from node.apps.alerts.notify.rule import RULE
-from node.apps.alerts.notify.troubles import State, is_about_health
 
 TOLD: Final = "told"
 
@@ -40,7 +40,7 @@ class Told(Struct, frozen=True, omit_defaults=True):
     """The value of an entry.
 
     The entry with the empty name says that the rule has entries, and with `maybe` that one has found no room.
-    `alarm` is the `Message.alarm` of the last trouble. Release 0.4.0 ignores it, and uses the empty key.
+    `alarm` is the `Message.alarm` of the last alert. Release 0.4.0 ignores it, and uses the empty key.
     """
 
     state: Heard
@@ -75,7 +75,7 @@ class LastSentEntries:
         return 0 if entry is None else entry.version
 
     def names(self) -> list[str]:
-        """Return the names whose last message was trouble, or may have been."""
+        """Return the names whose last message opened an alert, or may have been."""
         keys = (
             key for key in self._table.of_kind(TOLD) if key.startswith((self._prefix, self._health_prefix))
         )
@@ -120,7 +120,7 @@ class LastSentEntries:
         return self._prefix in self._table.of_kind(TOLD)
 
     def assume(self, states: Mapping[str, State]) -> None:
-        """Begin the entries with the trouble that an earlier release has presumably sent."""
+        """Begin the entries with the open alerts that an earlier release has presumably sent."""
         self._write([self._table.edit(f"{TOLD}/{self._prefix}", Told("up"), _LEAST)])
         self._set({name: state for name, state in states.items() if self._entry(name) is None}, _LEAST)
 

@@ -22,7 +22,7 @@ _RECOVERY_PRIORITY_MAX: Final = 4
 UNHEALTHY_TAG: Final = "node-unhealthy"
 
 # What a notice says of its check or machine, by its tag.
-_TROUBLES: Final = {
+_PROBLEMS: Final = {
     MISSING_TAG: "is late",
     FAILED_TAG: "failed",
     DOWN_TAG: "is down",
@@ -39,7 +39,7 @@ class Message(Struct, frozen=True):
         sequence: a later message with the same one replaces this one, where the service can do that.
         record: None for a summary, a test, a correction or a heartbeat.
         is_probe: the destination is only connected to, and nothing is sent.
-        stands_for: of a summary, the tag that says whether it has trouble or only recoveries.
+        stands_for: of a summary, the tag that says whether it has problems or only recoveries.
         alarm: for ntfy, a key that tells the alarms of one sequence apart. A recovery has that of its alarm.
         outdated_alarm: the key of an earlier alarm, which is deleted after this one was sent.
     """
@@ -58,12 +58,12 @@ class Message(Struct, frozen=True):
     outdated_alarm: str | None = None
 
     @property
-    def is_trouble(self) -> bool:
-        return any(tag in _TROUBLES for tag in (*self.tags, self.stands_for))
+    def is_problem(self) -> bool:
+        return any(tag in _PROBLEMS for tag in (*self.tags, self.stands_for))
 
     @property
     def is_recovery(self) -> bool:
-        return RECOVERED_TAG in (*self.tags, self.stands_for) and not self.is_trouble
+        return RECOVERED_TAG in (*self.tags, self.stands_for) and not self.is_problem
 
     @property
     def loudness(self) -> int:
@@ -121,10 +121,10 @@ def stand_ins(message: Message) -> list[Message]:
 
     The first has the title and the first line. The second has no word that a user chose but the name.
     """
-    tags = tuple(tag for tag in message.tags if tag in NOTICE_TAGS or tag in _TROUBLES)
+    tags = tuple(tag for tag in message.tags if tag in NOTICE_TAGS or tag in _PROBLEMS)
     first_line = shorten(message.text.strip().partition("\n")[0], _LINE_CHARS_MAX)
     words = [message.sequence or message.id]
-    words += [_TROUBLES[tag] for tag in tags if tag in _TROUBLES]
+    words += [_PROBLEMS[tag] for tag in tags if tag in _PROBLEMS]
     if message.is_recovery:
         words.append("is up again")
     bare = replace(message, id=f"{message.id}~refused", tags=tags, click="", record=None)
@@ -152,7 +152,7 @@ def summary(id: str, messages: Sequence[Message], count: int) -> Message:
         lines.append(f"and {count - len(lines):,} more")
     priority = max(message.priority for message in messages)
     stands_for = ""
-    if any(message.is_trouble for message in messages):
+    if any(message.is_problem for message in messages):
         stands_for = FAILED_TAG
     elif all(message.is_recovery for message in messages):
         stands_for = RECOVERED_TAG

@@ -1,17 +1,17 @@
 """Make a destination's last message about each check and machine agree with its state (docs/decisions/0026).
 
 Notices are records, and go out as they come. But a record can expire unsent, be withdrawn after it was sent,
-cross another in a split, or never be posted. So every node compares the current state (`troubles`) with
+cross another in a split, or never be posted. So every node compares the current state (`current_states`) with
 what the destination last heard (`last_sent`). Where they differ, it adds a *correction* to the backlog: a
 message that is no record, and goes to this destination alone.
 
 Invariants:
 
 1. No correction waits while a notice of its name does, or before the difference has lasted `GRACE_S`. So a
-   run without faults sends only records, and the end of trouble that is no longer watched.
+   run without faults sends only records, and the end of an alert whose check or machine is gone.
 2. A correction is checked again just before its request.
-3. Only filters, a pause, a rule's age and a lack of room hold back trouble. Nothing holds back its end.
-4. People get a recovery only if they may have heard of the trouble.
+3. Only filters, a pause, a rule's age and a lack of room hold back an alert. Nothing holds back its end.
+4. People get a recovery only if they may have heard of the alert.
 """
 
 from collections.abc import Iterable, Sequence
@@ -28,18 +28,18 @@ from node.apps.alerts.notify import delay_notes
 from node.apps.alerts.notify.backlog import LATE_MS, Backlog, Item
 from node.apps.alerts.notify.concurrent_sends import ConcurrentSends
 from node.apps.alerts.notify.context import NodeContext
+from node.apps.alerts.notify.current_states import (
+    CurrentState,
+    CurrentStates,
+    State,
+    StateChange,
+    is_about_health,
+    takes,
+)
 from node.apps.alerts.notify.last_sent import LastSentEntries
 from node.apps.alerts.notify.message import Message, message_of, with_note
 from node.apps.alerts.notify.notification_log import KEY_BYTES, Delivered, SentState
 from node.apps.alerts.notify.rule import Rule
-from node.apps.alerts.notify.troubles import (
-    CurrentState,
-    State,
-    StateChange,
-    Troubles,
-    is_about_health,
-    takes,
-)
 from node.delivery.failure import Failure
 from validator import Record, write_label
 from validator.series import RECOVERED_TAG, tags_in, value_id
@@ -60,18 +60,18 @@ class OpenAlerts:
     """Keeps the corrections in the backlog of one rule, and the entries of what was sent."""
 
     def __init__(
-        self, key: str, rule: Rule, context: NodeContext, troubles: Troubles, backlog: Backlog
+        self, key: str, rule: Rule, context: NodeContext, states: CurrentStates, backlog: Backlog
     ) -> None:
         self._rule = rule
         self._context = context
-        self._troubles = troubles
+        self._states = states
         self._backlog = backlog
         self._last_sent = LastSentEntries(key, context)
         self._untracked_alarms = LRUCache[str, str](
             _UNTRACKED_MAX
         )  # for names without an entry in `last_sent`
         self.concurrent_sends = ConcurrentSends(context.node_id, context.ttl_ms)
-        self._scans = 0  # `Troubles.scans` at the last comparison
+        self._scans = 0  # `CurrentStates.scans` at the last comparison
         self._differs_since_s: dict[str, float] = {}
         self._has_earlier_sender = False
         # What nodes of release 0.3.0 have sent, with its time, and the keys of their possible corrections.
@@ -82,9 +82,9 @@ class OpenAlerts:
 
     def compare(self, now: Now, *, is_roaming: bool) -> None:
         """Add and remove corrections, once after each scan. Call this only when the node has caught up."""
-        if self._scans == self._troubles.scans:
+        if self._scans == self._states.scans:
             return
-        self._scans = self._troubles.scans
+        self._scans = self._states.scans
         self._note_earlier_releases(now)
         self._last_sent.mark_conflict(self.concurrent_sends.take(now))
         differing = {} if is_roaming else self._differences(now)
@@ -105,10 +105,10 @@ class OpenAlerts:
 
     def _differences(self, now: Now) -> dict[str, CurrentState]:
         """Return the current state for each name that needs a message, and for which none waits."""
-        states = dict(self._troubles.found)
+        states = dict(self._states.found)
         for name in self._last_sent.names():
             if name not in states:
-                states[name] = self._troubles.current_state(name, now.wall_ms)
+                states[name] = self._states.current_state(name, now.wall_ms)
         waiting = self._names_that_wait()
         return {
             name: current
@@ -135,8 +135,8 @@ class OpenAlerts:
             return False
         status = self._context.checks.status(name, now.wall_ms)
         if status is not None and status.fault:
-            return False  # A wrong clock may have dated the trouble.
-        # If runs are later than the newest report, its clock may have been behind, and the trouble be new.
+            return False  # A wrong clock may have dated the alert.
+        # If runs are later than the newest report, its clock may have been behind, and the alert be new.
         return not self._context.checks.reports.history(name).later
 
     def _names_that_wait(self) -> set[str]:
@@ -166,7 +166,7 @@ class OpenAlerts:
     def _is_needless(self, item: Item, now: Now) -> bool:
         if not item.is_correction:
             return False
-        current = self._troubles.current_state(item.name, now.wall_ms)
+        current = self._states.current_state(item.name, now.wall_ms)
         return item.change != (item.name, current.state) or not self._needs_message(item.name, current, now)
 
     def drop_told_notices(self, last_delivered_ms: int, now: Now) -> None:
@@ -184,31 +184,31 @@ class OpenAlerts:
     def review(self, now: Now, *, is_roaming: bool) -> tuple[list[Item], list[Item]]:
         """Return the notices that people are never to get, and the recoveries that cannot go yet.
 
-        They never get that a machine is down which has run all along, nor a recovery from trouble of which
-        they cannot have heard. If that trouble waits, its recovery must not overtake it.
+        They never get that a machine is down which has run all along, nor a recovery from an alert of which
+        they cannot have heard. If that alert waits, its recovery must not overtake it.
         """
         if self._rule.is_webhook:
             return [], []
         untrue: list[Item] = []
         early: list[Item] = []
-        troubles: dict[str, Item] = {}  # the last one so far of each name
+        alerts: dict[str, Item] = {}  # the last one so far of each name
         late = self._backlog.late_keys()
         place_of = self._backlog.place_of
         for item in self._backlog.notices(now):
-            trouble = troubles.get(item.name)
+            alert = alerts.get(item.name)
             if self._is_disproved(item, now):
                 untrue.append(item)
             elif item.change != (item.name, "up"):
-                troubles[item.name] = item
-            elif trouble is not None and trouble.key in late:
+                alerts[item.name] = item
+            elif alert is not None and alert.key in late:
                 early.append(item)
             elif item.key in late or not self._is_unheard_recovery(item, now):
                 continue
-            elif is_roaming:  # The nodes at home may have told of the trouble.
+            elif is_roaming:  # The nodes at home may have told of the alert.
                 early.append(item)
-            elif trouble is None:
+            elif alert is None:
                 untrue.append(item)
-            elif trouble.category != item.category or place_of(item) < place_of(trouble):
+            elif alert.category != item.category or place_of(item) < place_of(alert):
                 early.append(item)
         return untrue, early
 
@@ -216,7 +216,7 @@ class OpenAlerts:
         """Return whether this "down" has waited on one side of a cut until the links have returned."""
         if item.change != (item.name, "down") or now.wall_ms - item.time_stamp <= LATE_MS:
             return False
-        return self._troubles.has_run_since(item.name, item.time_stamp)
+        return self._states.has_run_since(item.name, item.time_stamp)
 
     def _is_unheard_recovery(self, item: Item, now: Now) -> bool:
         if RECOVERED_TAG not in tags_in(item.record.attributes) or item.record.raw.endswith(NEW_DISK):
@@ -227,11 +227,11 @@ class OpenAlerts:
         return not self.concurrent_sends.ends_on_open_alert(item.name) and self._is_tracked(item.name, now)
 
     def message_of(self, item: Item, now: Now) -> Message:
-        """Return the message for an item. If it is late, it says so, and how long the trouble has lasted."""
+        """Return the message for an item. If it is late, it says so, and how long the alert has been open."""
         message = self._with_alarm(message_of(item.record), item)
         if self._rule.is_webhook and not item.is_correction:
             return message
-        current = self._troubles.current_state(item.change.name, now.wall_ms) if item.change else None
+        current = self._states.current_state(item.change.name, now.wall_ms) if item.change else None
         if current is None or not item.is_correction:
             return with_note(message, delay_notes.for_record(item, current, now.wall_ms))
         # A webhook finds the name in the id.
@@ -240,7 +240,7 @@ class OpenAlerts:
         return with_note(message, delay_notes.for_correction(current, cut_off, now.wall_ms))
 
     def _with_alarm(self, message: Message, item: Item) -> Message:
-        """Return the message with the keys by which trouble sounds on ntfy, and its end replaces it."""
+        """Return the message with the keys by which an alert sounds on ntfy, and its end replaces it."""
         if item.change is None:
             return message
         shown = self._last_sent.alarm(item.name)
@@ -251,7 +251,7 @@ class OpenAlerts:
         return replace(message, alarm=shown or "")
 
     def _new_alarm(self, items: Sequence[Item]) -> str:
-        """Return the key for a request to ntfy that tells of one trouble, and else ""."""
+        """Return the key for a request to ntfy that tells of one alert, and else ""."""
         if len(items) != 1 or not self._rule.url.lower().startswith("ntfy+"):
             return ""
         (item,) = items
@@ -286,7 +286,7 @@ class OpenAlerts:
         return {name: state for name, state in states.items() if self._is_tracked(name, now)}
 
     def _is_tracked(self, name: str, now: Now) -> bool:
-        return self._last_sent.heard(name) != "up" or self._troubles.was_watched(name, now.wall_ms)
+        return self._last_sent.heard(name) != "up" or self._states.was_watched(name, now.wall_ms)
 
     def apply_delivered(self, delivered: Delivered, time_stamp: int, now: Now) -> None:
         """Note what some node has sent. The backlog must get the `Delivered` after this."""
@@ -323,7 +323,7 @@ class OpenAlerts:
             self._last_sent.assume(
                 {
                     name: current.state
-                    for name, current in self._troubles.found.items()
+                    for name, current in self._states.found.items()
                     if name not in waiting
                     and current.state != "ill"
                     and self._needs_message(name, current, now)

@@ -15,6 +15,7 @@ from node.admission import is_reserved
 from node.apps.alerts.notify import jobs
 from node.apps.alerts.notify.backlog import LATE_WAIT_S, Backlog, Item
 from node.apps.alerts.notify.context import ClusterState, NodeContext
+from node.apps.alerts.notify.current_states import CurrentStates, is_about_health
 from node.apps.alerts.notify.cut_off import CutOff, says_down
 from node.apps.alerts.notify.daily_limit import DailyCount, DailyLimit
 from node.apps.alerts.notify.delivery_tests import DeliveryTests
@@ -35,7 +36,6 @@ from node.apps.alerts.notify.relinking import Relinking
 from node.apps.alerts.notify.retry import RetryState
 from node.apps.alerts.notify.rule import Rule
 from node.apps.alerts.notify.settling import Settling
-from node.apps.alerts.notify.troubles import Troubles, is_about_health
 from node.apps.alerts.plans import firing
 from node.delivery.failure import Failure
 from storage import candidates_of
@@ -80,7 +80,7 @@ class RuleSender:
     """
 
     def __init__(
-        self, key: str, rule: Rule, context: NodeContext, troubles: Troubles, cannot_send: str
+        self, key: str, rule: Rule, context: NodeContext, states: CurrentStates, cannot_send: str
     ) -> None:
         self.rule = rule
         self.cannot_send = cannot_send
@@ -89,7 +89,7 @@ class RuleSender:
         self.is_behind = True
         self.has_skipped = False
         self.backlog = Backlog(rule, context.store, context.checks, context.ttl_ms)
-        self._open_alerts = OpenAlerts(key, rule, context, troubles, self.backlog)
+        self._open_alerts = OpenAlerts(key, rule, context, states, self.backlog)
         self.daily_count = DailyCount(rule)
         self.daily_limit = DailyLimit.of((), 0)
         self._election = Election(context)
@@ -104,7 +104,7 @@ class RuleSender:
         self._seq = 0  # of the last record that was read
         self._floor_ms: int | None = None  # no record that is stamped earlier is read
         self._pruned_s = -inf
-        self._home_s = -inf  # since when this node has not been away; infinity while it is
+        self._home_s = -inf  # since when this node has been at home; infinity while it is roaming
 
     # --- deciding ---------------------------------------------------------------------------------------
 
@@ -312,7 +312,7 @@ class RuleSender:
             ticket = replace(ticket, refusals=retry.refusals_after(election.own_ticket))
         else:
             ticket = election.among_refused(ticket, retry.is_refused)
-        if job.items and (ticket.is_unanswered or not failure.away):
+        if job.items and (ticket.is_unanswered or not failure.unreachable):
             blamed_max = DELIVERED_KEYS_MAX if ticket.is_unanswered else 1
             blamed = nsmallest(blamed_max, job.items, key=self.backlog.place_of)
             count = self.backlog.refusals_of(blamed[0])

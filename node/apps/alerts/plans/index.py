@@ -4,12 +4,12 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.plans.plan import StoredPlan
 from node.apps.alerts.plans.timers import Timers
 from node.names.sorted_names import SortedNames
 
 
-def size_of(plan: Plan) -> int:
+def size_of(plan: StoredPlan) -> int:
     """Return the size in characters. That is near the bytes that the store counts, and needs no encoding."""
     return len(plan.name) + len(plan.id) + len(plan.raw) + len(plan.label)
 
@@ -27,9 +27,9 @@ class PlanIndex:
     """
 
     def __init__(self) -> None:
-        self._plans: dict[str, Plan] = {}
-        self._earlier: dict[str, Plan] = {}
-        self._by_id: dict[str, Plan] = {}
+        self._plans: dict[str, StoredPlan] = {}
+        self._earlier: dict[str, StoredPlan] = {}
+        self._by_id: dict[str, StoredPlan] = {}
         self._names = SortedNames()
         self.size = 0
         self.version = 0
@@ -39,10 +39,10 @@ class PlanIndex:
     def __len__(self) -> int:
         return len(self._plans)
 
-    def get(self, name: str) -> Plan | None:
+    def get(self, name: str) -> StoredPlan | None:
         return self._plans.get(name)
 
-    def evidence(self, name: str) -> list[Plan]:
+    def evidence(self, name: str) -> list[StoredPlan]:
         """Return the plans that can disprove an alarm of this name.
 
         The newest plan sums up the posts only from its `since` on. So the last plan from before that time is
@@ -50,14 +50,14 @@ class PlanIndex:
         """
         return [plans[name] for plans in (self._plans, self._earlier) if name in plans]
 
-    def with_message(self, id: str) -> Plan | None:
+    def with_message(self, id: str) -> StoredPlan | None:
         """Return the plan whose message is still to be sent under this id."""
         return self._by_id.get(id)
 
-    def under(self, prefix: str, after: str = "") -> Iterator[Plan]:
+    def under(self, prefix: str, after: str = "") -> Iterator[StoredPlan]:
         return map(self._plans.__getitem__, self._names.under(prefix, after))
 
-    def put(self, plan: Plan, copy_ms: int) -> None:
+    def put(self, plan: StoredPlan, copy_ms: int) -> None:
         """Make this the plan of its name, whose next copy is due at `copy_ms`."""
         old = self._plans.get(plan.name)
         if old is None:
@@ -81,7 +81,7 @@ class PlanIndex:
         self.copies.clear(name)
         self._names.discard(name)
 
-    def _release(self, plan: Plan) -> None:
+    def _release(self, plan: StoredPlan) -> None:
         self.size -= size_of(plan)
         self.due.clear(plan.name)
         if self._by_id.get(plan.id) is plan:

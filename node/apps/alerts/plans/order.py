@@ -2,12 +2,12 @@
 
 from msgspec.structs import replace
 
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.plans.plan import StoredPlan
 from validator import Record
 from validator.series import ending_of, has_series, is_planned
 
 
-def outranks(new: Plan, old: Plan) -> bool:
+def outranks(new: StoredPlan, old: StoredPlan) -> bool:
     """Return whether `new` takes the place of `old`, of the same name. The order is total.
 
     The later `planned` wins. At equal times an empty plan wins, because it is what became of the other one
@@ -27,7 +27,7 @@ def replaces_plans(record: Record) -> bool:
     return is_planned(record) or (has_series(record) and ending_of(record) != "clear")
 
 
-def continuity(previous: Plan | None, planned: int) -> tuple[int, int]:
+def continuity(previous: StoredPlan | None, planned: int) -> tuple[int, int]:
     """Return `since` and `gap` for a post at `planned`.
 
     A post that comes before the waiting plan is due continues its run of punctual posts: `since` stays, and
@@ -39,22 +39,22 @@ def continuity(previous: Plan | None, planned: int) -> tuple[int, int]:
     return previous.since, max(previous.gap, planned - previous.planned)
 
 
-def replaced(name: str, previous: Plan | None, planned: int) -> Plan:
+def replaced(name: str, previous: StoredPlan | None, planned: int) -> StoredPlan:
     """Return the empty plan that a cancel or a value at `planned` leaves."""
-    return Plan(name, planned, *continuity(previous, planned))
+    return StoredPlan(name, planned, *continuity(previous, planned))
 
 
-def retracted(plan: Plan) -> Plan:
+def retracted(plan: StoredPlan) -> StoredPlan:
     """Return the empty plan that is left when the message is retracted before it was sent."""
-    return Plan(plan.name, plan.planned, plan.since, plan.gap)
+    return StoredPlan(plan.name, plan.planned, plan.since, plan.gap)
 
 
-def sent(plan: Plan) -> Plan:
+def sent(plan: StoredPlan) -> StoredPlan:
     """Return the empty plan that is left when the message is sent. It keeps the id and the due time."""
     return replace(plan, raw="", label="")
 
 
-def disproves(newer: Plan, planned: int, due_at: int) -> bool:
+def disproves(newer: StoredPlan, planned: int, due_at: int) -> bool:
     """Return whether `newer` proves that the plan from `planned` was replaced before `due_at`.
 
     If that plan is older than the run that `newer` sums up, the post at `since` followed it. If it lies

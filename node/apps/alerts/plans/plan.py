@@ -46,7 +46,7 @@ class RunNote(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_tolerated: bool
 
 
-class Plan(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+class StoredPlan(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """The state of a name. Without `raw` it is *empty*: it only keeps older plans from firing.
 
     Attributes:
@@ -80,7 +80,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 _encode = msgspec.json.Encoder().encode
-_decode = msgspec.json.Decoder(Plan).decode
+_decode = msgspec.json.Decoder(StoredPlan).decode
 
 
 class Draft(NamedTuple):
@@ -107,11 +107,11 @@ class Lifetimes:
     def delay_ms_max(self) -> int:
         return DELAY_TTLS_MAX * self.ttl_ms
 
-    def end_ms(self, plan: Plan) -> int:
+    def end_ms(self, plan: StoredPlan) -> int:
         """Return the time from which neither this plan nor an older one can fire, so it can be forgotten."""
         return plan.planned + self.delay_ms_max + self.ttl_ms
 
-    def copy_ms(self, plan: Plan, number: int) -> int:
+    def copy_ms(self, plan: StoredPlan, number: int) -> int:
         """Return the time stamp of a copy. Number 0 is the first record.
 
         Each copy is made when the record before it has lived half its life, so that the two overlap.
@@ -120,11 +120,11 @@ class Lifetimes:
             return plan.planned
         return plan.planned + self.first_ms // 2 + (number - 1) * self._period_ms
 
-    def copy_at(self, plan: Plan, wall_ms: int) -> int:
+    def copy_at(self, plan: StoredPlan, wall_ms: int) -> int:
         """Return the number of the latest copy that is due."""
         return max((wall_ms - self.copy_ms(plan, 1)) // self._period_ms + 1, 0)
 
-    def next_copy_ms(self, plan: Plan, after_ms: int) -> int:
+    def next_copy_ms(self, plan: StoredPlan, after_ms: int) -> int:
         """Return when the next copy is due, or when the plan can be forgotten if that comes first."""
         return min(self.copy_ms(plan, self.copy_at(plan, after_ms) + 1), self.end_ms(plan))
 
@@ -133,7 +133,7 @@ class Lifetimes:
         return max(self.ttl_ms // 2, 1)
 
 
-def draft_of(plan: Plan, number: int, lifetimes: Lifetimes) -> Draft:
+def draft_of(plan: StoredPlan, number: int, lifetimes: Lifetimes) -> Draft:
     """Return the hidden record that holds a plan. Number 0 is the first, and the others are its copies."""
     text = plan.text
     # A full store admits ids with a `~` into its reserve. Copies and empty plans get one, because they keep a
@@ -145,11 +145,11 @@ def draft_of(plan: Plan, number: int, lifetimes: Lifetimes) -> Draft:
     return Draft(id, text, label, lifetimes.copy_ms(plan, number))
 
 
-def message_of(plan: Plan) -> Draft:
+def message_of(plan: StoredPlan) -> Draft:
     return Draft(plan.id, plan.raw, plan.label, plan.due_at)
 
 
-def read_plan(record: Record) -> Plan | None:
+def read_plan(record: Record) -> StoredPlan | None:
     """Return the plan in a record, or None if it holds no valid one.
 
     The id alone does not make a plan: a journal can hold a client's record from before these ids were

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from struct import Struct
 from typing import Final, NamedTuple
 
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.plans.plan import StoredPlan
 from validator import Record
 from validator.series import PLAN_PREFIX
 from validator.stored_time import is_set_back
@@ -69,7 +69,7 @@ class PlanRecords:
         entry = self._names.get(name) or _Name()
         return [*(each.id for each in entry.unpacked()), *entry.kept]
 
-    def add(self, record: Record, plan: Plan, wall_ms: int, *, is_leftover: bool) -> None:
+    def add(self, record: Record, plan: StoredPlan, wall_ms: int, *, is_leftover: bool) -> None:
         """Keep a record that holds this plan. Queue it for erasure if it is a leftover, or is cancelled."""
         entry = self._entry(plan.name)
         self._forget_expired(entry, wall_ms)

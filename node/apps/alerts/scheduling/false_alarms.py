@@ -7,7 +7,7 @@ from node.admission import Admission
 from node.apps.alerts.checks.checks import Checks
 from node.apps.alerts.plans import order
 from node.apps.alerts.plans.index import PlanIndex
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.plans.plan import StoredPlan
 from node.apps.alerts.scheduling.next_tick import NextTick
 from node.apps.values.values import Values
 from validator import Record
@@ -51,7 +51,7 @@ class FalseAlarms:
                 return True
         return post is not None and post.id != record.id and planned < rank_of(post)[0] < record.time_stamp
 
-    def _evidence(self, message: Record, wall_ms: int) -> tuple[list[Plan], Record | None]:
+    def _evidence(self, message: Record, wall_ms: int) -> tuple[list[StoredPlan], Record | None]:
         """Return the plans, and the newest value or delete, that can disprove this message."""
         name = name_of(message)
         report = self._checks.last_plan(name, wall_ms)

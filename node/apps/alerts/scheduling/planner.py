@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from node.admission import Admission, PostedRecord, PostResult, Submission
 from node.apps.alerts.checks import failures, recovery
-from node.apps.alerts.checks.entries import NO_OPTIONS, UNKNOWN_RUN, Check, GivenRun, Options
+from node.apps.alerts.checks.entries import NO_OPTIONS, UNKNOWN_RUN, GivenRun, Options, StoredCheck
 from node.apps.alerts.checks.history import short_id
 from node.apps.alerts.checks.messages import id_suffix, own_attributes, tagged
 from node.apps.alerts.checks.schedule import Schedule
-from node.apps.alerts.checks.state import Status
+from node.apps.alerts.checks.state import KnownCheck
 from node.apps.alerts.plans import order
-from node.apps.alerts.plans.plan import Plan, RunNote
+from node.apps.alerts.plans.plan import RunNote, StoredPlan
 from node.apps.alerts.scheduling import plan_errors
 from node.apps.alerts.scheduling.repeats import Repeats
 from node.apps.alerts.scheduling.results import Defined, Scheduled
@@ -78,7 +78,7 @@ class Planner:
         self._values = values
         self._wall_ms = wall_ms
 
-    def get(self, name: str) -> Plan | None:
+    def get(self, name: str) -> StoredPlan | None:
         """Return the plan whose message is still to be sent."""
         plan = self._index.get(name)
         if plan is not None and plan.raw and not plan.expects:
@@ -88,11 +88,11 @@ class Planner:
             return None
         return self._checks.plan_of(status)
 
-    def with_message(self, id: str) -> Plan | None:
+    def with_message(self, id: str) -> StoredPlan | None:
         """Return the plan whose message is still to be sent under this id."""
         return self._index.with_message(id)
 
-    def waiting(self, prefix: str = "") -> list[Plan]:
+    def waiting(self, prefix: str = "") -> list[StoredPlan]:
         """Return the plans whose messages are still to be sent, by name."""
         plans = map(self.get, self.names(prefix))
         return [plan for plan in plans if plan is not None]
@@ -175,7 +175,7 @@ class Planner:
         return self._carry_out(request, status, action, wall_ms)
 
     def _failure_action(
-        self, name: str, before: Status | None, options: Options, run: GivenRun, wall_ms: int
+        self, name: str, before: KnownCheck | None, options: Options, run: GivenRun, wall_ms: int
     ) -> _FailureAction:
         """Return what becomes of a failure."""
         if failures.is_tolerated(before, options.failures):
@@ -187,7 +187,7 @@ class Planner:
         return "paused" if self._checks.pauses.until(name, wall_ms) else "posted"
 
     def _carry_out(
-        self, request: _Request, before: Status | None, action: _FailureAction | None, wall_ms: int
+        self, request: _Request, before: KnownCheck | None, action: _FailureAction | None, wall_ms: int
     ) -> Scheduled | Submission:
         """Store the plan, then write the check's entries, and then store the recovery or the failure.
 
@@ -234,8 +234,8 @@ class Planner:
     def _write_entries(
         self,
         request: _Request,
-        plan: Plan,
-        before: Status | None,
+        plan: StoredPlan,
+        before: KnownCheck | None,
         action: _FailureAction | None,
         notice: Record | None,
         wall_ms: int,
@@ -245,7 +245,9 @@ class Planner:
         warnings: list[str] = []
         if request.schedule is not None:
             attributes = own_attributes(plan.attributes)
-            check = Check(request.schedule, plan.raw, request.recovery_text, attributes, *request.options)
+            check = StoredCheck(
+                request.schedule, plan.raw, request.recovery_text, attributes, *request.options
+            )
             warnings.append(checks.define(plan, check, wall_ms, is_guess=request.is_guess))
         elif before is not None and not plan.expects:
             warnings.append(checks.end_by_post(before, "a message for later has replaced its alarm", wall_ms))
@@ -263,7 +265,7 @@ class Planner:
         return warnings
 
     def _store_notice(
-        self, plan: Plan, plan_record: Record, notice: Record | None, wall_ms: int, *, is_failure: bool
+        self, plan: StoredPlan, plan_record: Record, notice: Record | None, wall_ms: int, *, is_failure: bool
     ) -> Scheduled:
         """Store the recovery or the failure of a plan that is stored."""
         if notice is None:
@@ -277,7 +279,7 @@ class Planner:
         return Scheduled(plan, (plan_record,))
 
     def _note_of(
-        self, before: Status | None, run: GivenRun, action: _FailureAction | None, wall_ms: int
+        self, before: KnownCheck | None, run: GivenRun, action: _FailureAction | None, wall_ms: int
     ) -> RunNote | None:
         """Return what the plan of a report carries for the history, or None for a bare success."""
         took_ms = run.took_ms
@@ -290,7 +292,7 @@ class Planner:
         return RunNote(0, took_ms, short_id(run.id), is_tolerated=False)
 
     def report(
-        self, name: str, check: Check, failure: str = "", run: GivenRun = UNKNOWN_RUN
+        self, name: str, check: StoredCheck, failure: str = "", run: GivenRun = UNKNOWN_RUN
     ) -> Scheduled | Submission:
         """Report under a definition. A run that is repeated with its id counts once."""
         wall_ms = self._wall_ms()
@@ -346,7 +348,7 @@ class Planner:
         if isinstance(plan, Submission):
             return plan
         before = self._checks.status(name, wall_ms)
-        given = Check(schedule, plan.raw, recovery_text, own_attributes(plan.attributes), *options)
+        given = StoredCheck(schedule, plan.raw, recovery_text, own_attributes(plan.attributes), *options)
         check, warning = self._checks.fit(name, given)
         keys = self._checks.define_without_report(name, check, at_ms, wall_ms)
         if not keys:
@@ -428,7 +430,7 @@ class Planner:
 
     def _make(
         self, name: str, posted: PostedRecord, planned: int, due_ms: int, wall_ms: int, *, expects: bool
-    ) -> Plan | Submission:
+    ) -> StoredPlan | Submission:
         """Return the plan for a message, or the refusal. Nothing is stored."""
         message = self._admission.dry_run(_as_value(name, posted, planned), wall_ms, is_alert=expects)
         if isinstance(message, Submission):
@@ -448,7 +450,7 @@ class Planner:
         if expects and self._checks.definition(name) is not None:
             previous = self._checks.last_plan(name, wall_ms)
         since, gap = order.continuity(previous, planned)
-        return Plan(
+        return StoredPlan(
             name=name,
             planned=planned,
             since=since,
@@ -464,7 +466,7 @@ class Planner:
         """Return `planned` for a new plan: now, or just after the name's last post if that is later."""
         return self._admission.series_order.next_ms(name, wall_ms)
 
-    def _is_recovery_due(self, name: str, status: Status | None, planned: int) -> bool:
+    def _is_recovery_due(self, name: str, status: KnownCheck | None, planned: int) -> bool:
         previous = self._index.get(name)
         newest = self._values.newest(name)
         if newest is not None and rank_of(newest)[0] >= planned:
@@ -472,7 +474,7 @@ class Planner:
         return recovery.is_due_for_request(status, previous, newest, planned)
 
     def _time_error(
-        self, name: str, status: Status | None, due_ms: int, check_schedule: Schedule | None, wall_ms: int
+        self, name: str, status: KnownCheck | None, due_ms: int, check_schedule: Schedule | None, wall_ms: int
     ) -> Verdict | None:
         """Return why the due time is refused. A check may have a longer period than a plan alone."""
         delay_ms_max = self.scheduler.lifetimes.delay_ms_max

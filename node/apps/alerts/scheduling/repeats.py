@@ -10,9 +10,9 @@ from collections.abc import Callable
 from node.admission import Admission, PostedRecord, Submission
 from node.apps.alerts.checks.entries import GivenRun
 from node.apps.alerts.checks.history import RETRY_WINDOW_MS, dated_ids, short_id
-from node.apps.alerts.checks.state import Status
+from node.apps.alerts.checks.state import KnownCheck
 from node.apps.alerts.plans import order
-from node.apps.alerts.plans.plan import LIFE_MS_MIN, Plan
+from node.apps.alerts.plans.plan import LIFE_MS_MIN, StoredPlan
 from node.apps.alerts.scheduling import plan_errors
 from node.apps.alerts.scheduling.results import Scheduled
 from node.apps.alerts.scheduling.scheduler import Scheduler
@@ -34,7 +34,7 @@ class Repeats:
         store: Store,
         admission: Admission,
         values: Values,
-        waiting_plan: Callable[[str], Plan | None],
+        waiting_plan: Callable[[str], StoredPlan | None],
     ) -> None:
         self._scheduler = scheduler
         self._checks = scheduler.checks
@@ -59,7 +59,7 @@ class Repeats:
         if held.raw != posted.raw or name_of(held) != name or not is_planned(held):
             return self._admission.refuse(plan_errors.ID_TAKEN)
         planned = rank_of(held)[0]
-        plan = Plan(
+        plan = StoredPlan(
             name=name,
             planned=planned,
             since=planned,
@@ -85,7 +85,7 @@ class Repeats:
         return Scheduled(plan, (held,))
 
     def with_dated_id(
-        self, name: str, status: Status | None, run: GivenRun, failure: str, wall_ms: int
+        self, name: str, status: KnownCheck | None, run: GivenRun, failure: str, wall_ms: int
     ) -> GivenRun:
         """Return the run with an id that only its retries share, and with its run time.
 
@@ -110,7 +110,7 @@ class Repeats:
             return False
         return self._checks.reports.history(name).find(short_id(run.id), has_failed=has_failed) is not None
 
-    def _is_unposted(self, status: Status, run: GivenRun, wall_ms: int) -> bool:
+    def _is_unposted(self, status: KnownCheck, run: GivenRun, wall_ms: int) -> bool:
         """Return whether this run is a failure that was just noted, but that the store has not taken."""
         last = self._checks.reports.history(status.name).runs[-1]
         if last.id != short_id(run.id) or not last.has_failed or last.is_tolerated:
@@ -121,7 +121,7 @@ class Repeats:
         posted_ms = status.streak.since if status.check.failures else last.at
         return wall_ms - posted_ms <= LIFE_MS_MIN and (newest is None or newest.time_stamp < posted_ms - 1)
 
-    def _replaces_known_run(self, status: Status, run: GivenRun, failure: str) -> bool:
+    def _replaces_known_run(self, status: KnownCheck, run: GivenRun, failure: str) -> bool:
         """Return whether a report with a reusable id is carried out although the history has that id.
 
         It may be a new run. If it is none, it still counts once, because it takes the place of the known one.
@@ -133,7 +133,7 @@ class Repeats:
         return self._checks.reports.history(status.name).runs[-1].id == short_id(run.id)
 
     def of_run(
-        self, status: Status | None, run: GivenRun, failure: str, wall_ms: int
+        self, status: KnownCheck | None, run: GivenRun, failure: str, wall_ms: int
     ) -> Scheduled | Submission | None:
         """Return the result for a run that the history has, or None if it is to be carried out.
 

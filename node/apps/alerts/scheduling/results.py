@@ -2,7 +2,7 @@
 
 from typing import Literal, NamedTuple
 
-from node.apps.alerts.plans.plan import Plan
+from node.apps.alerts.plans.plan import StoredPlan
 from validator import Record, Verdict
 
 
@@ -17,7 +17,7 @@ class Scheduled(NamedTuple):
     the client must learn that nobody was told.
     """
 
-    plan: Plan
+    plan: StoredPlan
     records: tuple[Record, ...]
     failure_refused: Verdict | None = None
 

@@ -15,7 +15,7 @@ from node.apps.alerts.checks.alarms import Alarms
 from node.apps.alerts.checks.checks import Checks
 from node.apps.alerts.plans import firing
 from node.apps.alerts.plans.index import PlanIndex
-from node.apps.alerts.plans.plan import LIFE_MS_MIN, RETRY_MS, Lifetimes, Plan, draft_of, message_of
+from node.apps.alerts.plans.plan import LIFE_MS_MIN, RETRY_MS, Lifetimes, StoredPlan, draft_of, message_of
 from node.apps.alerts.scheduling.false_alarms import FalseAlarms
 from node.apps.alerts.scheduling.next_tick import NextTick
 from node.apps.alerts.scheduling.tracker import PlanTracker
@@ -145,7 +145,7 @@ class Scheduler:
         if last is not None and wall_clock_jumped(last, now):
             self.tracker.on_clock_jump(last.wall_ms + round((now.s - last.s) * 1000))
 
-    def store(self, plan: Plan, wall_ms: int) -> Submission:
+    def store(self, plan: StoredPlan, wall_ms: int) -> Submission:
         """Store the plan's first record, or the copy that is due at this time.
 
         The report of a defined check succeeds in a full store too (`PlanTracker.on_no_room`). The store then
@@ -182,7 +182,7 @@ class Scheduler:
             self._fire_plan(plan, wall_ms)
             self._waiting_since_s = inf
 
-    def _fire_plan(self, plan: Plan, wall_ms: int) -> None:
+    def _fire_plan(self, plan: StoredPlan, wall_ms: int) -> None:
         """Store the message of a plan that is due. The report of a check is left to `Alarms`."""
         if self.checks.pauses.until(plan.name, wall_ms):
             self.checks.legacy.take_over(plan, wall_ms)
@@ -223,7 +223,7 @@ class Scheduler:
             else:
                 self.tracker.forget(plan.name)
 
-    def _copy(self, plan: Plan, wall_ms: int) -> None:
+    def _copy(self, plan: StoredPlan, wall_ms: int) -> None:
         if self.store(plan, wall_ms).result is PostResult.FULL:
             self.index.copies.set(plan.name, wall_ms + RETRY_MS)
         else:

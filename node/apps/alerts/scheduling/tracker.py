@@ -13,7 +13,7 @@ from node.apps.alerts.checks.alarms import Alarms
 from node.apps.alerts.checks.checks import Changed, Checks
 from node.apps.alerts.plans import order
 from node.apps.alerts.plans.index import PlanIndex, size_of
-from node.apps.alerts.plans.plan import Lifetimes, Plan, read_plan
+from node.apps.alerts.plans.plan import Lifetimes, StoredPlan, read_plan
 from node.apps.alerts.plans.records import PlanRecords
 from node.apps.alerts.scheduling.false_alarms import FalseAlarms
 from node.apps.alerts.scheduling.next_tick import NextTick
@@ -141,11 +141,11 @@ class PlanTracker(AdmissionHooks):
         if plan.planned >= self._newest_report_ms(plan.name):
             self._checks.publish_report(plan.name)
 
-    def counts_without_record(self, plan: Plan) -> bool:
+    def counts_without_record(self, plan: StoredPlan) -> bool:
         """Return whether this is a report that the registry keeps."""
         return plan.expects and self._checks.definition(plan.name) is not None
 
-    def _report_in_value(self, record: Record, wall_ms: int) -> Plan | None:
+    def _report_in_value(self, record: Record, wall_ms: int) -> StoredPlan | None:
         if is_planned(record) or not order.replaces_plans(record):
             return None
         status = self._checks.status(name_of(record), wall_ms)
@@ -182,7 +182,7 @@ class PlanTracker(AdmissionHooks):
             self._wake_to_erase()
         return True
 
-    def _note_earlier_records(self, plan: Plan, wall_ms: int) -> None:
+    def _note_earlier_records(self, plan: StoredPlan, wall_ms: int) -> None:
         """End the plan if its message, that message's tombstone or a newer value has arrived before it."""
         if not plan.raw:
             return
@@ -190,7 +190,7 @@ class PlanTracker(AdmissionHooks):
             if other is not None and not is_set_back(rank_of(other)[0], plan.planned, wall_ms):
                 self._note_other(other, wall_ms)
 
-    def _is_leftover(self, record: Record, plan: Plan, wall_ms: int) -> bool:
+    def _is_leftover(self, record: Record, plan: StoredPlan, wall_ms: int) -> bool:
         """Return whether a plan's record arrives after its message was retracted, or may have been.
 
         A node that was away copies its plan before it hears the news. By then the tombstones may have
@@ -207,7 +207,7 @@ class PlanTracker(AdmissionHooks):
             return True
         return not newest.raw and plan.due_at + ttl_ms <= wall_ms
 
-    def _has_room(self, plan: Plan) -> bool:
+    def _has_room(self, plan: StoredPlan) -> bool:
         """Return whether the index may take a plan that is only offered.
 
         The index has the limits of the store. Beyond them it grows only by plans that the store takes, so
@@ -289,7 +289,7 @@ class PlanTracker(AdmissionHooks):
 
     # --- the index --------------------------------------------------------------------------------------
 
-    def adopt(self, plan: Plan, wall_ms: int, stored_ms: int | None = None) -> bool:
+    def adopt(self, plan: StoredPlan, wall_ms: int, stored_ms: int | None = None) -> bool:
         """Make the plan that of its name if it outranks the present one. Return whether it did.
 
         `stored_ms` is the time stamp of the record that the plan came in. It is None if this node has derived
@@ -319,7 +319,7 @@ class PlanTracker(AdmissionHooks):
             self._next_tick.wake_by(work_ms)
         return True
 
-    def _takes_place(self, plan: Plan, old: Plan | None, wall_ms: int) -> bool:
+    def _takes_place(self, plan: StoredPlan, old: StoredPlan | None, wall_ms: int) -> bool:
         """Return whether `plan` replaces `old`. The newest report of a check also does with a lower rank."""
         if old is None or order.outranks(plan, old):
             return not self._checks.has_replaced(plan)
@@ -327,7 +327,7 @@ class PlanTracker(AdmissionHooks):
             return False
         return is_set_back(old.planned, plan.planned, wall_ms) or self._checks.has_replaced(old)
 
-    def mark_sent(self, plan: Plan, wall_ms: int) -> None:
+    def mark_sent(self, plan: StoredPlan, wall_ms: int) -> None:
         """Replace a plan whose message is sent with an empty one."""
         # The empty plan is stored later, so that the message spreads first. A node that got only the empty
         # plan would neither have the message nor fire it.

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from node.apps.alerts.checks.entries import Check
+from node.apps.alerts.checks.entries import StoredCheck
 from node.apps.alerts.checks.messages import alarm_text, back_text
 from node.apps.alerts.checks.schedule import DAY_MS
 from node.inputs.duration import duration_text
@@ -13,7 +13,9 @@ _TEXT_CHARS_MAX: Final = 60
 _FREE_TEXTS: Final = ("the alarm's text", "the recovery's text", "--title")
 
 
-def change_warning(name: str, before: Check | None, after: Check | None, *, with_values: bool) -> str:
+def change_warning(
+    name: str, before: StoredCheck | None, after: StoredCheck | None, *, with_values: bool
+) -> str:
     """Return the warning for a report that has replaced the definition `before`, or an empty text.
 
     A client that may not read the check gets it without values.
@@ -55,7 +57,7 @@ def _change(setting: str, old: str | None, new: str | None, with_values: bool) -
     return f"{verb} {setting}"
 
 
-def _settings(name: str, check: Check) -> dict[str, str]:
+def _settings(name: str, check: StoredCheck) -> dict[str, str]:
     """Return all that differs from the defaults, in the words of `dayfly expect`. A flag's value is empty."""
     schedule = check.schedule
     settings = {"the schedule": schedule_text(schedule)}

@@ -6,7 +6,7 @@ from msgspec.structs import asdict, replace
 
 from node.apps.alerts.checks import history
 from node.apps.alerts.checks.checks import Checks
-from node.apps.alerts.checks.state import Status
+from node.apps.alerts.checks.state import KnownCheck
 from node.apps.alerts.status.rows import check_row
 from node.apps.values.values import Values
 from node.inputs.run import failure_heading, host_and_token, without_heading
@@ -19,7 +19,7 @@ from validator.series import FAILED_TAG, MISSING_TAG, REMINDER_TAG, is_planned, 
 _VALUES_MAX: Final = 100
 
 
-def check_detail(status: Status, checks: Checks, values: Values, wall_ms: int) -> CheckDetail:
+def check_detail(status: KnownCheck, checks: Checks, values: Values, wall_ms: int) -> CheckDetail:
     known = checks.reports.history(status.name)
     senders = known.sender_by_run()
     # A legacy plan has only its own result.
@@ -51,7 +51,7 @@ def check_detail(status: Status, checks: Checks, values: Values, wall_ms: int) -
     )
 
 
-def failure_text(status: Status, checks: Checks, values: Values) -> str:
+def failure_text(status: KnownCheck, checks: Checks, values: Values) -> str:
     """Return the text that says why a check is failed, if that is known. The store is not asked."""
     last = values.last_indexed(status.name)
     if last is not None and _is_failure(last) and rank_of(last)[0] >= status.report.planned - 1:
@@ -68,7 +68,7 @@ def _is_failure(record: Record) -> bool:
     return FAILED_TAG in tags and MISSING_TAG not in tags and REMINDER_TAG not in tags
 
 
-def _run(run: history.Run, senders: dict[history.Run, str]) -> Run:
+def _run(run: history.StoredRun, senders: dict[history.StoredRun, str]) -> Run:
     host, token = host_and_token(senders.get(run, ""))
     shown = Run(run.at, "ok", run_time_ms=run.took, host=host, token=token)
     if not run.has_failed:

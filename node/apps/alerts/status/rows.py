@@ -7,7 +7,7 @@ from typing import Final, TypeVar
 from msgspec.structs import asdict
 
 from node.apps.alerts.checks import state as check_state
-from node.apps.alerts.checks.history import History, Run
+from node.apps.alerts.checks.history import History, StoredRun
 from node.schema.results import CheckResult
 from node.schema.schedule_words import schedule_text
 from node.schema.status import CheckStatus, DestinationStatus, LatePeriod, MachineStatus
@@ -23,7 +23,7 @@ def bad_first(rows: Iterable[_Row]) -> list[_Row]:
     return sorted(rows, key=lambda row: (_ORDER.get(row.state, 2), row.name))
 
 
-def check_row(status: check_state.Status, failure: str, history: History) -> CheckStatus:
+def check_row(status: check_state.KnownCheck, failure: str, history: History) -> CheckStatus:
     """Return a check's row. `failure` is the text of its last failure, if that is known."""
     if failure.startswith(f"{status.name} failed\n"):
         # A ping to `/fail` names no reason. It sends the job's log, which usually ends with the reason.
@@ -58,7 +58,7 @@ def check_row(status: check_state.Status, failure: str, history: History) -> Che
     )
 
 
-def _taking_turns(history: History) -> dict[str, Run]:
+def _taking_turns(history: History) -> dict[str, StoredRun]:
     """Return the last run of each sender, if some sender has returned after another one.
 
     A job that has moved to another host, or whose container has a new name each time, takes no turns.
@@ -74,7 +74,7 @@ def _taking_turns(history: History) -> dict[str, Run]:
     return {sender: last_runs[sender] for sender in sorted(last_runs)}
 
 
-def _turns_note(last_runs: dict[str, Run]) -> str:
+def _turns_note(last_runs: dict[str, StoredRun]) -> str:
     if not last_runs:
         return ""
     note = f"{_listed(list(last_runs))} take turns"
@@ -92,7 +92,7 @@ def _listed(names: Sequence[str]) -> str:
     return f"{', '.join(names[:-1])} and {names[-1]}"
 
 
-def _note(status: check_state.Status) -> str:
+def _note(status: check_state.KnownCheck) -> str:
     """Return what is to be said of a check that is up."""
     length = status.streak.length
     if not status.report.results:

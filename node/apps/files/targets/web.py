@@ -30,8 +30,8 @@ TARGET_SILENCE_S = 30.0
 _PAUSES_S = (0.5, 1.5)
 
 # After another server error, the server may have stored a form. With tus, the node can ask what has arrived.
-_FORM_STATUSES = StatusTable(away=(423, 429, 503))
-_TUS_STATUSES = StatusTable(away=(423, 429, 503), retry={408, 409, *SERVER_ERRORS})
+_FORM_STATUSES = StatusTable(unreachable=(423, 429, 503))
+_TUS_STATUSES = StatusTable(unreachable=(423, 429, 503), retry={408, 409, *SERVER_ERRORS})
 
 # The most that fills up a form whose file is shorter than its bound, because fields followed it.
 _EPILOGUE_BYTES_MAX = 16 * 1024
@@ -90,7 +90,7 @@ def _failure(attempt: Callable[[], None], resumes: bool) -> Failure | None:
         table = _TUS_STATUSES if resumes else _FORM_STATUSES
         return classify(refused.status, table, f"the target answered {words}")
     except NodeUnreachable as error:
-        return Failure(str(error), away=True, status=502)
+        return Failure(str(error), unreachable=True, status=502)
     except Failure as error:
         return error
     return None

@@ -1,6 +1,6 @@
 """Send one message to the URL of a rule: to ntfy, to a webhook, or through Apprise.
 
-A failure is `final` if the service has refused the text, and `away` if no message could have caused it.
+A failure is `final` if the service has refused the text, and `unreachable` if no message can be the cause.
 
 A URL is a secret. No text that these functions return has more of it than `Rule.shown_url`.
 """
@@ -85,7 +85,7 @@ async def send(
     `on_body` gets the start of the response with which ntfy or a webhook has taken the message.
     """
     if reason := url_error(rule.url) or secret_error(rule.secret):
-        return Failure(reason, away=True, unconnected=True)
+        return Failure(reason, unreachable=True, unconnected=True)
     if _scheme(rule.url) not in _OWN_SCHEMES:
         return await through_apprise.send(rule, message, connect_s, SEND_TIMEOUT_S)
     body, headers = _body_and_headers(rule, message, cluster, ttl_ms, wall_ms())
@@ -96,7 +96,7 @@ async def send(
     if isinstance(answer, Failure):
         return answer
     if reason := _false_success(rule, answer):
-        return Failure(reason, away=True, status=answer.status)
+        return Failure(reason, unreachable=True, status=answer.status)
     if on_body is not None:
         on_body(answer.body)
     # With a sequence id in the URL, the deletion would hit the new alarm.
@@ -118,7 +118,7 @@ async def _ask(
 ) -> Answer | Failure:
     with trio.move_on_after(total_s):
         return await over_http.ask(rule, request, wall_ms, connect_s)
-    return Failure(f"{rule.shown_url} does not answer (timed out)", away=True, timed_out=True)
+    return Failure(f"{rule.shown_url} does not answer (timed out)", unreachable=True, timed_out=True)
 
 
 def _deletion(rule: Rule, series: str) -> over_http.Request:

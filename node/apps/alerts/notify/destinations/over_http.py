@@ -19,7 +19,7 @@ READ_TIMEOUT_S = 15.0
 # The service has refused the text, and may accept another one.
 _TEXT_REFUSED = {400, 413, 422}
 _STATUSES = StatusTable(
-    away={*range(400), 401, 407, 408, 429, 502, 503, 504},
+    unreachable={*range(400), 401, 407, 408, 429, 502, 503, 504},
     retry={*CLIENT_ERRORS, *SERVER_ERRORS} - _TEXT_REFUSED,
 )
 
@@ -58,9 +58,11 @@ async def ask(rule: Rule, request: Request, wall_ms: Callable[[], int], connect_
     except OSError as error:
         unconnected = not any(endpoint.has_connected for endpoint in tried)
         reason = f"{rule.shown_url} does not answer ({cause_of(error)})"
-        return Failure(reason, away=True, unconnected=unconnected, timed_out="timed out" in cause_of(error))
+        return Failure(
+            reason, unreachable=True, unconnected=unconnected, timed_out="timed out" in cause_of(error)
+        )
     except (http.client.HTTPException, ValueError) as error:
-        return Failure(f"{rule.shown_url} gave no valid answer ({cause_of(error)})", away=True)
+        return Failure(f"{rule.shown_url} gave no valid answer ({cause_of(error)})", unreachable=True)
     if answer.is_success:
         return answer
     return failure_of(rule, answer, reason_in(answer.body, rule.url))

@@ -90,7 +90,7 @@ def _kind_of(message: Message) -> str:
     """Return Apprise's type of notification, from which services take a colour or an icon."""
     if message.is_recovery:
         return "success"
-    if message.is_trouble:
+    if message.is_problem:
         return "failure"
     return {4: "warning", 5: "failure"}.get(message.priority, "info")
 
@@ -104,7 +104,7 @@ def _failure_in(outcome: _Outcome, rule: Rule) -> Failure | None:
     if outcome.is_silent:
         reason = f"{rule.shown_url} does not answer ({outcome.error})"
         timed_out = "timed out" in outcome.error
-        return Failure(reason, away=True, unconnected=outcome.unconnected, timed_out=timed_out)
+        return Failure(reason, unreachable=True, unconnected=outcome.unconnected, timed_out=timed_out)
     if outcome.error:
         return Failure(
             f"{rule.shown_url} failed: {outcome.error}",

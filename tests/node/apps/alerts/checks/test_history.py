@@ -10,11 +10,11 @@ import pytest
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.quotas import CHECKS_MAX, QUOTAS
 from cluster.registry.table import REPORT, RegistryTable, read_value
-from node.apps.alerts.checks.entries import Check, Report
-from node.apps.alerts.checks.history import History, Run, joined, short_id
+from node.apps.alerts.checks.entries import Report, StoredCheck
+from node.apps.alerts.checks.history import History, StoredRun, joined, short_id
 from node.apps.alerts.checks.outputs import Output
 from node.apps.alerts.checks.reports import Reports
-from node.apps.alerts.plans.plan import Plan, RunNote
+from node.apps.alerts.plans.plan import RunNote, StoredPlan
 from validator.series import value_id
 
 NOW_MS = 1_800_000_000_000
@@ -28,7 +28,7 @@ def union(first, second):
 @pytest.mark.parametrize("seed", range(20))
 def test_nodes_that_exchange_histories_end_with_that_of_all_runs(seed):
     rng = Random(seed)
-    runs = [Run(at, rng.choice((0, 1, 1, "TERM")), at, f"{at}") for at in range(1, 80)]
+    runs = [StoredRun(at, rng.choice((0, 1, 1, "TERM")), at, f"{at}") for at in range(1, 80)]
     senders = {run: rng.choice(("web", "db", "token router")) for run in runs}
     copies = [History()] * 4
     for run in runs:
@@ -46,7 +46,7 @@ def test_nodes_that_exchange_histories_end_with_that_of_all_runs(seed):
 
 
 def test_a_success_from_a_clock_that_was_ahead_hides_no_later_failure():
-    history = union(History([Run(NOW_MS + 10**9, 0)]), History([Run(NOW_MS, 1)]))
+    history = union(History([StoredRun(NOW_MS + 10**9, 0)]), History([StoredRun(NOW_MS, 1)]))
     assert history.success is None
     assert history.failed_since == NOW_MS
 
@@ -58,7 +58,7 @@ def test_a_full_history_fits_into_a_checks_part_of_the_share():
         at_ms = NOW_MS + number * 86_400_000
         id, series = value_id(name, "0123456789abcdef")
         note = RunNote(127 if number else 0, 3_599_000, short_id(f"{number}"), is_tolerated=False)
-        plan = Plan(
+        plan = StoredPlan(
             name, at_ms, NOW_MS, 86_400_000, at_ms + 93_600_000, id, "x", f"series: {series}\n", True, note
         )
         plan = msgspec.structs.replace(plan, sender="web-server-17")
@@ -70,23 +70,23 @@ def test_a_full_history_fits_into_a_checks_part_of_the_share():
 
 def test_the_first_formats_are_read():
     samples = msgspec.json.decode(SAMPLES.read_bytes(), type=dict[str, msgspec.Raw])
-    assert msgspec.json.decode(samples["plan"], type=Plan).run == RunNote(
+    assert msgspec.json.decode(samples["plan"], type=StoredPlan).run == RunNote(
         "TERM", 250, "aB3-xY", is_tolerated=True
     )
-    assert msgspec.json.decode(samples["check/a"], type=Check).options == (3, True)
+    assert msgspec.json.decode(samples["check/a"], type=StoredCheck).options == (3, True)
     assert msgspec.json.decode(samples["output/a"], type=Output).text == "no disk"
     entry = RegistryEntry("report/a", 10, bytes(samples["report/a"]))
     history = Reports(RegistryTable([entry])).history("a")
-    assert history.runs == [Run(5, 0), Run(9, "TERM", 250, "aB3-xY", tolerated=1)]
+    assert history.runs == [StoredRun(5, 0), StoredRun(9, "TERM", 250, "aB3-xY", tolerated=1)]
     assert not read_value(entry, Report).makes_failed
 
 
 def test_the_second_format_has_senders_and_late_periods():
     samples = msgspec.json.decode(SAMPLES.with_stem("runs-v2").read_bytes(), type=dict[str, msgspec.Raw])
-    assert msgspec.json.decode(samples["plan"], type=Plan).sender == "web"
-    assert msgspec.json.decode(samples["check/a"], type=Check).calendar_since == 2
+    assert msgspec.json.decode(samples["plan"], type=StoredPlan).sender == "web"
+    assert msgspec.json.decode(samples["check/a"], type=StoredCheck).calendar_since == 2
     history = Reports(RegistryTable([RegistryEntry("report/a", 10, bytes(samples["report/a"]))])).history("a")
-    assert history.sender_by_run() == {Run(5, 0): "token router", history.failure: "web"}
+    assert history.sender_by_run() == {StoredRun(5, 0): "token router", history.failure: "web"}
     assert history.late == [(5, 7, 9)]
 
 
@@ -95,7 +95,7 @@ def test_past_the_share_a_history_loses_its_senders_before_its_runs(monkeypatch)
     table = RegistryTable()
     reports = Reports(table)
     for at_ms in range(NOW_MS, NOW_MS + 40):
-        plan = Plan("a", at_ms, at_ms, 0, at_ms + 9, "a~1", "x", expects=True, sender=f"{at_ms:064}")
+        plan = StoredPlan("a", at_ms, at_ms, 0, at_ms + 9, "a~1", "x", expects=True, sender=f"{at_ms:064}")
         reports.merge(reports.with_newest(plan, read_value(table.get("report/a"), Report)))
     assert len(reports.history("a").runs) == 30
     assert len(table.get("report/a").value) < 1_800

@@ -4,7 +4,7 @@ import pytest
 
 from node.apps.alerts.checks import recovery
 from node.apps.alerts.checks.alert_schedule import AlertSchedule
-from node.apps.alerts.checks.entries import Check, HeldFailure, LastAlert, Report
+from node.apps.alerts.checks.entries import HeldFailure, LastAlert, Report, StoredCheck
 from node.apps.alerts.checks.schedule import Schedule
 from node.apps.alerts.checks.state import state_of, status_of
 
@@ -15,7 +15,7 @@ ALARM = LastAlert(DUE, REPORTED, DUE, is_reminder=False)
 
 
 def check(remind_ms=DAY):
-    return Check(Schedule(HOUR, remind_ms=remind_ms), "missing", "back", {})
+    return StoredCheck(Schedule(HOUR, remind_ms=remind_ms), "missing", "back", {})
 
 
 def report(*outcomes):

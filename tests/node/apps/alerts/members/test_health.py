@@ -6,7 +6,7 @@ import pytest
 
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.table import RegistryTable
-from node.apps.alerts.members.health import Finding, Health
+from node.apps.alerts.members.health import Health, HealthFinding
 from node.apps.alerts.members.health_checks import clock_finding, disk_finding
 
 
@@ -33,7 +33,7 @@ def nodes():
 
 
 def test_only_a_failing_disk_is_told_to_the_earlier_release(nodes):
-    nodes.start("a", "A", Finding("new kind", "is odd", False))
+    nodes.start("a", "A", HealthFinding("new kind", "is odd", False))
     nodes.start("b", "B", disk_finding("read-only", ""))
     assert {id: entry.value for id, entry in nodes.table.of_kind("disk").items()} == {"B": b'{"node":"b"}'}
     texts = [each.troubles[0].text for each in nodes.start("c", "C").troubled()]

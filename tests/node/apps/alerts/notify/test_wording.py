@@ -101,13 +101,13 @@ def test_a_stand_in_says_what_happened_to_what():
     short, bare = stand_ins(failed)
     assert (short.title, short.text) == ("Cooling", "room/cooling failed: 2 (the rest was refused)")
     assert (bare.title, bare.text) == ("", "room/cooling failed (its text was refused)")
-    assert bare.is_trouble
+    assert bare.is_problem
     assert bare.priority == 4
 
 
-def test_a_summary_is_trouble_if_any_part_is_and_a_recovery_only_if_all_are():
+def test_a_summary_is_a_problem_if_any_part_is_and_a_recovery_only_if_all_are():
     down, back, other = (Message("1", "", "x", 5, (tag,)) for tag in ("node-down", "recovered", "door"))
-    assert summary("s", [back, down], 2).is_trouble
+    assert summary("s", [back, down], 2).is_problem
     assert summary("s", [back, back], 2).loudness == 4
     assert summary("s", [back, other], 2).loudness == 5
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from cluster.engine.contacts import WAKING_S, Contact
 from eventbus import RecordStored
 from node.admission import PostedRecord, PostResult, Submission, is_hidden
-from node.apps.alerts.plans.plan import TEXT_BYTES_MAX, Lifetimes, Plan, draft_of, read_plan
+from node.apps.alerts.plans.plan import TEXT_BYTES_MAX, Lifetimes, StoredPlan, draft_of, read_plan
 from node.apps.alerts.scheduling.results import Scheduled
 from storage import StoreLimits
 from tests.node.admissions import MINUTE_MS, T0, TTL_MS
@@ -215,9 +215,9 @@ def test_a_stored_plan_of_version_1_is_read_copied_and_sent():
         "junk",
         "[" * 9_999,
         '{"name":1}',
-        Plan("a", T0, T0, 0, T0 + 1, "a", "x", "no label").text,
-        Plan("a", T0, T0, 0, T0 + 1, "", "x", f"planned: {T0}\n").text,
-        Plan("a", 2**52, T0).text,
+        StoredPlan("a", T0, T0, 0, T0 + 1, "a", "x", "no label").text,
+        StoredPlan("a", T0, T0, 0, T0 + 1, "", "x", f"planned: {T0}\n").text,
+        StoredPlan("a", 2**52, T0).text,
     ],
     ids=range(6),
 )

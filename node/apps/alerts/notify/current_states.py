@@ -1,6 +1,6 @@
 """What is true of each check and machine, and what a notice says of it.
 
-Trouble is read from the registry, which linked nodes share. So they agree, and no sender undoes the message
+States are read from the registry, which linked nodes share. So they agree, and no sender undoes the message
 of another. A node's own links can only put off a judgement.
 
 Each trouble of a running node (`alerts.members.health`) has a name of its own, such as
@@ -18,7 +18,7 @@ from cluster.protocol.engine_io import Now
 from cluster.registry.machines import MEMBER, NOTICE, MemberValue
 from cluster.registry.table import read_value
 from node.apps.alerts.checks.messages import back_text, tagged
-from node.apps.alerts.checks.state import Status
+from node.apps.alerts.checks.state import KnownCheck
 from node.apps.alerts.members import health, notices
 from node.apps.alerts.notify.context import NodeContext
 from node.apps.alerts.notify.message import UNHEALTHY_TAG, priority_in
@@ -35,7 +35,7 @@ from validator.series import (
     tags_in,
 )
 
-# What a message says. "up" stands for every end of trouble, also for that of a check which is gone.
+# What a message says. "up" stands for every end of an alert, also for that of a check which is gone.
 State = Literal["up", "late", "failed", "down", "ill"]
 
 # A scan reads so many checks in one tick. The pause after it grows with their number, to bound its cost.
@@ -73,7 +73,7 @@ class CurrentState(NamedTuple):
 
     Attributes:
         text, attributes: those of a message that says so. They repeat nothing of a record.
-        since_ms: when the trouble began.
+        since_ms: when the alert was opened.
         posted_ms: the time stamp of its latest notice.
         is_pending: a notice is about to be posted, so the state is not to be told yet.
         is_gone: the check was retracted or the machine forgotten, or the name has never been either.
@@ -112,7 +112,7 @@ def change_in(record: Record, *, is_alarm: bool) -> StateChange | None:
     return StateChange(name, "late") if is_alarm else None
 
 
-class Troubles:
+class CurrentStates:
     """Reads the current state for all rules of a node.
 
     Attributes:
@@ -166,7 +166,7 @@ class Troubles:
         return CurrentState("up", f"{shown} is no longer watched", {"tags": ENDED_TAG}, is_gone=True)
 
     def count_for(self, rule: Rule, wall_ms: int) -> int:
-        """Return how much trouble passes a rule's filters, and is not paused. This reads all checks."""
+        """Return how many open alerts pass a rule's filters, and are not paused. This reads all checks."""
         statuses = self._context.checks.under("", "", wall_ms)
         states = {status.name: self._state_of(status) for status in statuses if status.open_alert}
         states.update(self._down(wall_ms))
@@ -186,7 +186,7 @@ class Troubles:
         reached = self._reached()
         return any(id in reached and member.started <= time_ms for id, member in members.items())
 
-    def _state_of(self, status: Status) -> CurrentState:
+    def _state_of(self, status: KnownCheck) -> CurrentState:
         """Return the state of a check. A notice for which the store has no room is not waited for."""
         current = _of_check(status)
         if self._context.checks.unstored_alerts.get(status.name) == status.report.planned:
@@ -255,7 +255,7 @@ class Troubles:
         return present | {machines.own_id} if present else present
 
 
-def _of_check(status: Status) -> CurrentState:
+def _of_check(status: KnownCheck) -> CurrentState:
     name, report = status.name, status.report
     is_paused = bool(status.paused_until)
     if status.open_alert == "late":
