@@ -4,6 +4,7 @@ A record counts as done only after it was printed or its sink has finished with 
 state file. So delivery across restarts is at least once.
 """
 
+import gc
 import math
 import signal
 import sys
@@ -35,6 +36,10 @@ STATE_EVERY_S = 0.25
 # Keepalives and checkpoints come every few seconds. Saving each would wear out an SD card.
 IDLE_STATE_EVERY_S = 15.0
 
+# New objects between two garbage collections. A batch has several thousand, and they hold no cycles. With the
+# default of 700, the collector would visit each batch again and again while it waits for acknowledgements.
+_BATCH_GC_THRESHOLD = 50_000
+
 _SIGNALS = (*STOP_SIGNALS, *HANGUP_SIGNALS, *QUIT_SIGNALS)
 
 
@@ -52,6 +57,8 @@ def run_watch(
 
     `beside` runs in a thread meanwhile, and its error ends the watch. Raises NodeRefused or NodeUnreachable.
     """
+    if isinstance(sink, BatchSink):
+        gc.set_threshold(_BATCH_GC_THRESHOLD)
     file = None if state is None else StateFile(state)
     try:
         resume = None if file is None else file.read()

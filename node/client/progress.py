@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
-from itertools import islice
+from itertools import islice, starmap
 from random import Random
 
 import msgspec
@@ -150,8 +150,8 @@ class Seen:
 
     def save(self) -> str:
         """Encode the latest SAVED_MAX entries for `restore`."""
-        latest = list(self._until_ms.items())[-SAVED_MAX:]
-        return base64.b64encode(b"".join(_SAVED.pack(*item) for item in latest)).decode()
+        latest = islice(self._until_ms.items(), max(len(self._until_ms) - SAVED_MAX, 0), None)
+        return base64.b64encode(b"".join(starmap(_SAVED.pack, latest))).decode()
 
     def restore(self, saved: str) -> None:
         """Raises ValueError if `saved` is damaged."""
