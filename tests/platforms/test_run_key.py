@@ -7,6 +7,7 @@ import socket
 import pytest
 
 from node.client import Client
+from tests.platforms.wine import START_S
 from tests.processes import free_port, wait_until
 
 pytestmark = pytest.mark.heavy
@@ -34,6 +35,7 @@ def launch(wine, *arguments):
     assert wine.start(*arguments, log=log).wait(120) == 0, log.read_text(errors="replace")
 
 
+@pytest.mark.timeout(900)  # It starts Python under Wine about twenty times.
 def test_the_run_key_starts_a_node_that_keeps_its_records(wine):
     port, folder = free_port(), "Zoë 100%PATH% Ελλάδα"
     (wine.c / folder).mkdir()
@@ -54,7 +56,9 @@ def test_the_run_key_starts_a_node_that_keeps_its_records(wine):
     wine.python("-c", KILL, re.search(r"pid (\d+)", wine.dayfly("service", "status").stdout.decode())[1])
     wine.dayfly("service", "status", code=3)
     launch(wine, "-c", LOGIN)
-    wait_until(lambda: wine.dayfly("service", "status", code=None).returncode == 0, "the node is back")
+    wait_until(
+        lambda: wine.dayfly("service", "status", code=None).returncode == 0, "the node is back", START_S
+    )
     assert [record.raw for record in client.list()] == ["kept"]
 
     wine.dayfly("service", "stop")

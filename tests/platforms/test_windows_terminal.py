@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from tests.dayfly.terminals import in_terminal
-from tests.platforms.wine import PYTHON
+from tests.platforms.wine import PYTHON, START_S
 from tests.processes import cluster, free_port, wait_until
 
 pytestmark = pytest.mark.heavy
@@ -40,7 +40,10 @@ def wait_for(console, text, count=1):
         assert "Traceback" not in shown, console.shown
         return shown.count(text.replace(" ", "")) >= count
 
-    wait_until(is_shown, f"the console shows {text!r}")
+    try:
+        wait_until(is_shown, f"the console shows {text!r}", START_S)
+    finally:
+        print(console.shown)
 
 
 def test_a_node_on_a_console_says_that_it_encodes_nothing_and_stops_at_ctrl_c(wine):

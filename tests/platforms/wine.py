@@ -20,6 +20,9 @@ from tests.processes import ROOT, NodeProcess, free_port, wait_until
 PYTHON = TOOLS / "windows/python/python.exe"
 TEMPLATE = TOOLS / "windows/prefix"
 
+START_S = 180
+"""A start under Wine takes 4 s of CPU time, so a busy machine needs more than the usual time limit."""
+
 _KEPT = ("HOME", "PATH", "TMPDIR", "USER", "XDG_RUNTIME_DIR")
 """Wine passes variables on, and those such as PYTHONUTF8 or TERM would hide what Windows does."""
 
@@ -98,8 +101,7 @@ class WindowsNode(NodeProcess):
         return self
 
     def wait_ready(self) -> Self:
-        """A start under Wine takes 4 s of CPU time, so allow a busy machine more than the usual limit."""
-        wait_until(lambda: self.process.poll() is not None or self.answers, f"{self.port} is ready", 180)
+        wait_until(lambda: self.process.poll() is not None or self.answers, f"{self.port} is ready", START_S)
         return super().wait_ready()
 
 

@@ -170,7 +170,10 @@ async def test_feeds_at_one_place_do_not_share_what_one_may_not_read():
         post(it.node, "secret", "b/1")
         post(it.node, "x", "a/1")
         assert b'"peer"' in same_prefix.next_chunk().data  # now in the cache
-        assert "b/1" in [event.get("id") for event in await everything.events(3)]
+        ids = []
+        while "a/1" not in ids:  # A reader that was quick also gets the text that is then retracted.
+            ids.append((await everything.event()).get("id"))
+        assert "b/1" in ids
         assert (await limited.event())["id"] == "a/1"
         post(it.node, "x", "a/2")
         assert (await limited.event())["id"] == "a/2"
