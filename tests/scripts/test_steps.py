@@ -32,7 +32,10 @@ def run(tmp_path):
     return run
 
 
-@pytest.mark.parametrize(("fails", "step"), [("--platform darwin", "mypy"), ("--ignore", "most tests")])
+@pytest.mark.parametrize(
+    ("fails", "step"),
+    [("--platform darwin", "mypy"), ("--ignore", "most tests"), ("--timeout", "simulators")],
+)
 def test_a_long_run_goes_on_after_a_failed_step_and_names_it_last(run, fails, step):
     done = run("--all", fails=fails)
     assert done.returncode == 1

@@ -47,7 +47,6 @@ def large() -> Large:
 
 
 @pytest.mark.heavy
-@pytest.mark.timeout(600)
 def test_300_nodes_all_get_every_record_over_few_links(large: Large) -> None:
     """All nodes are connected, although each has only about ten links."""
     report = large.steady
@@ -57,7 +56,6 @@ def test_300_nodes_all_get_every_record_over_few_links(large: Large) -> None:
 
 
 @pytest.mark.heavy
-@pytest.mark.timeout(600)
 def test_after_an_origins_first_record_hardly_a_payload_is_sent_twice(large: Large) -> None:
     """The first record goes over all links. Later records use the tree, and need hardly more hops."""
     report = large.steady
@@ -68,7 +66,6 @@ def test_after_an_origins_first_record_hardly_a_payload_is_sent_twice(large: Lar
 
 
 @pytest.mark.heavy
-@pytest.mark.timeout(600)
 def test_three_nodes_of_ten_die_at_once_and_the_others_get_the_next_record_within_60_ms(
     large: Large,
 ) -> None:

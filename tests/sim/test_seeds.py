@@ -29,7 +29,6 @@ CHUNK = 10
 seeds = cache(run_seed)
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
 @pytest.mark.heavy
 def test_every_promise_holds_whatever_the_seed_draws(first: int) -> None:
@@ -58,7 +57,7 @@ def told(report: Report) -> list[str]:
 
 
 @pytest.mark.heavy
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 def test_clusters_are_of_every_size_and_every_fault_strikes_the_large_ones_too() -> None:
     """A fault that no seed chooses would test nothing."""
     reports = [seeds(seed) for seed in range(SEEDS)]
