@@ -42,6 +42,16 @@ class RecordExpired(msgspec.Struct, frozen=True, gc=False):
     record: Record
 
 
+class RecordLost(msgspec.Struct, frozen=True, gc=False):
+    """A record has left the store unread: its row was damaged, or was unreadable when the record expired.
+
+    If a peer supplies the record again, it arrives as a `RecordStored` with a new `seq`.
+    """
+
+    seq: int
+    key: bytes
+
+
 class PeerUp(msgspec.Struct, frozen=True, gc=False):
     """`peer` is the node id in hex, `name` the name that its operator chose."""
 
@@ -57,4 +67,4 @@ class PeerDown(msgspec.Struct, frozen=True, gc=False):
     reason: str
 
 
-Event = RecordStored | RecordSuperseded | RecordRetracted | RecordExpired | PeerUp | PeerDown
+Event = RecordStored | RecordSuperseded | RecordRetracted | RecordExpired | RecordLost | PeerUp | PeerDown

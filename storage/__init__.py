@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from storage.base import (
+    READ_BYTES,
     IdTaken,
     Inserted,
     Kind,
@@ -10,6 +11,7 @@ from storage.base import (
     StoreFull,
     StoreLimits,
     StoreStatistics,
+    StoreUnreadable,
     candidates_of,
     durability_of,
 )
@@ -21,9 +23,11 @@ from storage.journal.store import JournalBehind, JournalStore
 from storage.journal.writer import JournalWriter
 from storage.memory.store import MemoryStore
 from storage.peer_file import read_peers, write_peers
+from storage.reader import StoreReader
 
 __all__ = [
     "PEERS_NAME",
+    "READ_BYTES",
     "DataDir",
     "Durability",
     "IdTaken",
@@ -40,7 +44,9 @@ __all__ = [
     "Store",
     "StoreFull",
     "StoreLimits",
+    "StoreReader",
     "StoreStatistics",
+    "StoreUnreadable",
     "StoreUnusable",
     "Writer",
     "candidates_of",

@@ -25,6 +25,12 @@ STORE_RECORDS_MAX = 1_000_000
 # Even a small machine can spare this much memory.
 STORE_BYTES_MAX = 512 * 1024 * 1024
 
+# About 90,000 records of 150 bytes: one a second for 24 hours.
+STORE_MEMORY_BYTES = 64 * 1024 * 1024
+
+# What one slice of a long read takes from the disk, unless its caller needs less.
+READ_BYTES = 256 * 1024
+
 Kind = Literal["file", "series", "tombstone"]
 
 
@@ -52,12 +58,23 @@ class StoreFull(Exception):
         self.limit_max = limit_max
 
 
+class StoreUnreadable(Exception):
+    """A record is only on the disk, and the disk cannot be read. The store still holds the record."""
+
+
 @dataclass(frozen=True, slots=True)
 class StoreLimits:
-    """How much a store may hold. `bytes_max` bounds the sum of all texts in UTF-8."""
+    """How much a store may hold.
+
+    Attributes:
+        bytes_max: bounds the sum of all texts in UTF-8.
+        memory_bytes: a store with a journal keeps so much of its records in memory, and reads the others
+            from the disk.
+    """
 
     records_max: int = STORE_RECORDS_MAX
     bytes_max: int = STORE_BYTES_MAX
+    memory_bytes: int = STORE_MEMORY_BYTES
 
     def __post_init__(self) -> None:
         if self.records_max < 1 or self.bytes_max < 1:

@@ -33,7 +33,7 @@ async def open_journal(config: Config, data_dir: Path, wall_ms: int) -> JournalS
         KeyFileError: the validator's key file cannot be used.
     """
     signature = read_signature(config.validator, config.validator_key_file)
-    limits = StoreLimits(config.records_max, config.bytes_max)
+    limits = StoreLimits(config.records_max, config.bytes_max, config.record_memory)
     progress = RestoreProgress(data_dir, "reading the journal")
     store = await trio.to_thread.run_sync(
         open_store, config.ttl_ms, limits, data_dir, wall_ms, progress, abandon_on_cancel=True

@@ -7,7 +7,7 @@ from cluster.protocol.messages import WireRecord
 from cluster.protocol.replica import Admitted
 from node.admission import Admission
 from node.replication.capacity import is_bulk, is_store_full
-from storage import Store, candidates_of
+from storage import Store, StoreReader
 from validator import Record, key_bound
 
 
@@ -16,6 +16,7 @@ class StoreReplica:
 
     def __init__(self, store: Store, admission: Admission, wall_ms: Callable[[], int]) -> None:
         self._store = store
+        self.reader = StoreReader(store)
         self.admission = admission
         self.wall_ms = wall_ms
 
@@ -27,12 +28,14 @@ class StoreReplica:
         by_digest = self._store.by_digest
         return [record for d in digests if (record := by_digest(d, wall_ms)) is not None]
 
-    def page(self, after: bytes, count_max: int) -> list[Record]:
-        return self._store.page(after, self.wall_ms(), count_max)
+    def page(self, after: bytes, count_max: int, bytes_max: int | None = None) -> list[Record]:
+        return self.reader.page(after, self.wall_ms(), count_max, bytes_max)
 
-    def stamped_since(self, floor_ms: int, seq: int, count_max: int) -> list[tuple[int, Record]]:
+    def stamped_since(
+        self, floor_ms: int, seq: int, count_max: int, bytes_max: int | None = None
+    ) -> list[tuple[int, Record]]:
         """Return the arrivals after `seq` that are stamped from `floor_ms` on, and perhaps older ones."""
-        return candidates_of(self._store)(seq, self.wall_ms(), count_max, floor_ms=floor_ms)
+        return self.reader.candidates(seq, self.wall_ms(), count_max, floor_ms=floor_ms, bytes_max=bytes_max)
 
     def __len__(self) -> int:
         return self._store.statistics().records

@@ -82,6 +82,7 @@ class Config:
     member_id: str = ""
     forget_on_stop: bool = False
     waits_to_be_found: bool = True  # see `EngineConfig`; only `run_node` turns it off
+    record_memory: int = 64 * 1024 * 1024
 
     @property
     def access(self) -> NodeAccess:

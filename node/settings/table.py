@@ -142,6 +142,8 @@ SETTINGS = (
         "Largest number of records on this node. A full node refuses new records."),
     Setting("bytes-max", "512MiB", values.bytes_max, "SIZE",
         "Largest total size of the texts of all records. A full node refuses new records."),
+    Setting("record-memory", "64MiB", values.size_bytes, "SIZE",
+        "Memory for the newest records. With a data directory, older records are read from the disk."),
     Setting("files", "auto", values.choice("auto", "all", "on-demand", "off"), "KIND",
         "Which files this node keeps: all, on-demand (those that clients ask for) or off. "
         "auto: all with --data-dir, otherwise on-demand."),

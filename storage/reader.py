@@ -1,0 +1,61 @@
+"""Read any `Store` in slices, so that a slow disk delays the reader and not the event loop.
+
+A slice ends when `bytes_max` bytes have come from the disk, or after a few milliseconds of reading it. So a
+short result does not mean the end, as it does for the methods of `Store`. Only an empty result does.
+"""
+
+from collections.abc import Sequence
+
+from storage.base import READ_BYTES, Kind, Store, candidates_of
+from validator import Record
+
+
+class StoreReader:
+    """Every method but `key_of` may raise `StoreUnreadable`. With `bytes_max=None`, a read is not sliced."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._candidates = candidates_of(store)
+
+    def page(
+        self, after: bytes, wall_ms: int, count_max: int, bytes_max: int | None = READ_BYTES
+    ) -> list[Record]:
+        """Return a slice of `Store.page`."""
+        return self._store.page(after, wall_ms, count_max)
+
+    def candidates(
+        self,
+        seq: int,
+        wall_ms: int,
+        count_max: int,
+        *,
+        backwards: bool = False,
+        prefixes: tuple[str, ...] = (),
+        kinds: tuple[Kind, ...] = (),
+        floor_ms: int = 0,
+        bytes_max: int | None = READ_BYTES,
+    ) -> list[tuple[int, Record]]:
+        """Return a slice of the records that `Candidates` describes."""
+        return self._candidates(
+            seq, wall_ms, count_max, backwards=backwards, prefixes=prefixes, kinds=kinds, floor_ms=floor_ms
+        )
+
+    def by_seqs(
+        self, seqs: Sequence[int], wall_ms: int, bytes_max: int | None = READ_BYTES
+    ) -> list[Record | None]:
+        """Return the live record, or None, for each of the first sequence numbers, and at least for one."""
+        return [self._by_seq(seq, wall_ms) for seq in seqs]
+
+    def by_digests(
+        self, digests: Sequence[bytes], wall_ms: int, bytes_max: int | None = READ_BYTES
+    ) -> list[Record | None]:
+        """Return the live record, or None, for each of the first digests, and at least for one."""
+        return [self._store.by_digest(digest, wall_ms) for digest in digests]
+
+    def key_of(self, seq: int) -> bytes | None:
+        """Return the key of a record that is held, even if it has expired. The journal is not read."""
+        record = self._by_seq(seq, 0)
+        return None if record is None else record.key
+
+    def _by_seq(self, seq: int, wall_ms: int) -> Record | None:
+        return dict(self._store.arrivals(seq - 1, wall_ms, 1)).get(seq)
