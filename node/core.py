@@ -23,6 +23,7 @@ from cluster.sync.negentropy import fingerprint
 from eventbus import EventBus, RecordExpired
 from node.admission import Admission, PostedRecord, Submission, is_hidden, is_reserved
 from node.admission.custom_validators import CustomValidators
+from node.admission.hooks import HookFailed
 from node.application import Application
 from node.data.clock_watch import ClockWatch
 from node.data.commits import Commits
@@ -306,9 +307,17 @@ class Core(StoreReplica):
         return None if record is None or is_hidden(record) else record
 
     def newest(self, name: str) -> Record | None:
-        """Return the current value of a series, if an application knows one."""
+        """Return the current value of a series, if an application knows one.
+
+        Raises HookFailed if an application fails, because None would say that the series has no value.
+        """
         for application in self._applications:
-            if (record := application.newest(name)) is not None:
+            try:
+                record = application.newest(name)
+            except Exception as error:
+                self.bus.guard.note_failure(application.part, error)
+                raise HookFailed(application.part) from error
+            if record is not None:
                 return record
         return None
 

@@ -12,12 +12,11 @@ later one first stores it again under another id.
   tombstone of the id cannot serve for this, because it may be meant for the winner alone.
 """
 
-from collections.abc import Sequence
 from hashlib import sha256
 from typing import Final, Protocol
 
 from eventbus.log import Logger
-from node.admission.hooks import AdmissionHooks
+from node.admission.hooks import GuardedHooks
 from node.admission.posts import PostResult, Submission, is_reserved
 from node.names.new_id import make_id
 from storage import Store
@@ -55,7 +54,7 @@ def veto_id(retracted: Record) -> str:
 class FileConflicts:
     """Stores the losers of conflicts as versions."""
 
-    def __init__(self, admission: _Admission, store: Store, hooks: Sequence[AdmissionHooks]) -> None:
+    def __init__(self, admission: _Admission, store: Store, hooks: GuardedHooks) -> None:
         self._admission = admission
         self._store = store
         self._hooks = hooks
@@ -79,7 +78,7 @@ class FileConflicts:
         return _is_file(held) and not (is_close and (held.raw, held.label) == (offered.raw, offered.label))
 
     def _save(self, loser: Record, wall_ms: int) -> bool:
-        """Return False if the store has no room for the version yet."""
+        """Store the version. Return False if the store has no room yet, or an application postpones it."""
         id, series = as_version(loser)
         if self._store.get(_veto_of(id), wall_ms) is not None:
             return True
@@ -91,7 +90,7 @@ class FileConflicts:
             why = version.verdict and version.verdict.code
             _log.warning("a file has lost its id to an earlier one; send it again", id=loser.id, reason=why)
             return True
-        if not all(hooks.prepare_version(loser, version) for hooks in self._hooks):
+        if not self._hooks.prepare_version(loser, version):
             return False
         result = self._admission.store_own(id, loser.raw, label, loser.time_stamp, wall_ms).result
         if result is PostResult.STORED:

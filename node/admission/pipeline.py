@@ -15,7 +15,7 @@ from cluster.protocol.replica import Admitted
 from eventbus import Event, EventBus, RecordRetracted, RecordStored, RecordSuperseded
 from node.admission.custom_validators import CustomValidators
 from node.admission.file_conflicts import FileConflicts, veto_id
-from node.admission.hooks import AdmissionHooks
+from node.admission.hooks import AdmissionHooks, GuardedHooks, HookFailed
 from node.admission.posts import RESERVED_PREFIXES, OwnRecord, PostedRecord, PostResult, Submission, is_hidden
 from node.admission.series_order import SeriesOrder
 from node.inputs.duration import duration_s
@@ -97,14 +97,15 @@ class Admission:
         self._bus = bus
         self._last_ms = 0
         self.clock_error: Callable[[int], str] = lambda wall_ms: ""
-        self._hooks: list[AdmissionHooks] = []
+        self._hooks = GuardedHooks(bus.guard)
         self.series_order = SeriesOrder(self._hooks)
         self.file_conflicts = FileConflicts(self, store, self._hooks)
         self.totals = dict.fromkeys(TOTALS, 0)
         self.refused = Counter[str]()
 
-    def add_hooks(self, hooks: AdmissionHooks) -> None:
-        self._hooks.append(hooks)
+    def add_hooks(self, hooks: AdmissionHooks, part: str) -> None:
+        """Add an application's hooks. Their exceptions count as failures of `part`."""
+        self._hooks.add(hooks, part)
 
     def submit(self, id: str | None, raw: str, signature: str | None, wall_ms: int) -> Submission:
         return self.submit_many((PostedRecord(raw, id, signature),), wall_ms)[0]
@@ -234,7 +235,9 @@ class Admission:
             return record
         (answer,) = self._add_from_node((record,), wall_ms, first_stays=True)
         if not isinstance(answer, Inserted):
-            self._tell_of_no_room((record,), (answer,), wall_ms)
+            # After `store-full`, the caller may rely on the hooks having seen the record.
+            if _lacks_room(record, answer) and (failure := self._hooks.on_no_room(record, wall_ms)):
+                return self._hook_failed(failure)
             return self._not_stored(answer, record)
         self.totals["accepted"] += 1
         self._bus.publish(RecordStored(answer.seq, record, ""))
@@ -243,20 +246,13 @@ class Admission:
     def _add_from_node(self, records: Sequence[Record], wall_ms: int, *, first_stays: bool) -> list[_Answer]:
         """Add records of this node or of a peer. Unlike a client's, they may use the room for alarms."""
         if isinstance(self._store, MemoryStore):
-            return self._store.add_with_alarms(records, wall_ms, self._alarm_part, first_stays)
+            return self._store.add_with_alarms(records, wall_ms, self._hooks.alarm_part, first_stays)
         return self._store.add_many(records, wall_ms, first_stays)
-
-    def _alarm_part(self, record: Record) -> str | None:
-        for hooks in self._hooks:
-            if part := hooks.alarm_part(record):
-                return part
-        return None
 
     def _tell_of_no_room(self, records: Sequence[Record], answers: Sequence[_Answer], wall_ms: int) -> None:
         for record, answer in zip(records, answers, strict=True):
-            if record.label and isinstance(answer, StoreFull) and not isinstance(answer, JournalBehind):
-                for hooks in self._hooks:
-                    hooks.on_no_room(record, wall_ms)
+            if _lacks_room(record, answer):
+                self._hooks.on_no_room(record, wall_ms)
 
     def store_tombstone(self, text: Record, wall_ms: int) -> bool:
         """Store a tombstone for a text that this node need not hold. Return whether it is the first."""
@@ -276,8 +272,7 @@ class Admission:
     def _note_series(self, tombstone: Record, loser: Record | None, wall_ms: int) -> list[RecordStored]:
         """Store a note (`validator.series_note`) if the retracted text needs one and the node can sign."""
         if loser is not None:
-            for hooks in self._hooks:
-                hooks.on_retracted(loser)
+            self._hooks.on_retracted(loser)
         if loser is None or is_hidden(loser) or not (text := note_text(loser)):
             return []
         return self._store_note(note_id(tombstone.id), text, tombstone.time_stamp, wall_ms)
@@ -319,7 +314,7 @@ class Admission:
     ) -> list[Record | Submission]:
         """Build the records, adding missing ids and signatures. Only a tombstone may have no text."""
         made: list[Record | Submission] = []
-        members: dict[str, int] = {}
+        newest_in_batch: dict[str, int] = {}
         for posted, own_ms in zip(posts, stamps, strict=True):
             time_stamp = own_ms
             id, raw, signature, label = posted.id, posted.raw, posted.signature, ""
@@ -341,7 +336,11 @@ class Admission:
                     continue
                 label = written
                 if posted.attributes and (series := posted.attributes.get("series")):
-                    time_stamp = self.series_order.stamp(id, series, own_ms, wall_ms, members)
+                    try:
+                        time_stamp = self.series_order.stamp(id, series, own_ms, wall_ms, newest_in_batch)
+                    except HookFailed as failure:
+                        made.append(self._hook_failed(failure))
+                        continue
             try:
                 signed = self._chain.sign(id, raw, label) if signature is None else signature
                 if isinstance(signed, str):
@@ -392,9 +391,7 @@ class Admission:
         news: list[Event] = []
         notes: list[RecordStored] = []
         valid = self._validate_relayed(records, wall_ms, admitted)
-        offered = valid
-        for hooks in self._hooks:
-            offered = hooks.filter_incoming(offered, wall_ms)
+        offered = self._hooks.filter_incoming(valid, wall_ms)
         offered = self.file_conflicts.filter_incoming(offered, wall_ms)
         if offered is not valid:
             admitted.ignored += sorted({r.digest for r in valid} - {r.digest for r in offered})
@@ -502,6 +499,12 @@ class Admission:
         reason = f"{error}; nothing was stored; set the clock, or use another node"
         return Submission(PostResult.FULL, verdict=Verdict(Outcome.IGNORE, "wrong-clock", reason))
 
+    def _hook_failed(self, failure: HookFailed) -> Submission:
+        # FULL, because the record is not at fault, and a later attempt may succeed.
+        self.refused["internal"] += 1
+        reason = f"{failure}; nothing was stored; restart the node, or use another one"
+        return Submission(PostResult.FULL, verdict=Verdict(Outcome.IGNORE, "internal", reason))
+
     def refuse(self, verdict: Verdict) -> Submission:
         self.totals["rejected"] += 1
         self.refused[verdict.code] += 1
@@ -527,6 +530,11 @@ def _check_accepted(
         check(record, wall_ms) if verdict.outcome is Outcome.ACCEPT else verdict
         for record, verdict in zip(records, verdicts, strict=True)
     ]
+
+
+def _lacks_room(record: Record, answer: _Answer) -> bool:
+    """Return whether a full store has refused a record with attributes."""
+    return bool(record.label) and isinstance(answer, StoreFull) and not isinstance(answer, JournalBehind)
 
 
 def _conflict(what: str, other_way: str = "") -> Verdict:

@@ -1,22 +1,22 @@
-"""Stamp a new member of a series after the newest one, even if that came from a node whose clock is ahead."""
+"""Stamp a new value of a series after the newest one, even if that came from a node whose clock is ahead."""
 
-from collections.abc import Sequence
-
-from node.admission.hooks import AdmissionHooks
+from node.admission.hooks import GuardedHooks
 from validator import FUTURE_MS_MAX
 from validator.series import name_in
 
 
 class SeriesOrder:
-    def __init__(self, hooks: Sequence[AdmissionHooks]) -> None:
+    """Asks the applications for the newest time of a series. Each method may raise HookFailed."""
+
+    def __init__(self, hooks: GuardedHooks) -> None:
         self._hooks = hooks
 
     def newest_ms(self, name: str) -> int:
-        return max((hooks.newest_ms(name) for hooks in self._hooks), default=0)
+        return max(self._hooks.newest_times_ms(name), default=0)
 
     def next_ms(self, name: str, wall_ms: int) -> int:
         """Return now, or the time just after the newest if that is later, and nodes would accept it."""
-        times_ms = (hooks.newest_ms(name) + 1 for hooks in self._hooks)
+        times_ms = (newest_ms + 1 for newest_ms in self._hooks.newest_times_ms(name))
         return max([wall_ms, *(time_ms for time_ms in times_ms if time_ms <= wall_ms + FUTURE_MS_MAX)])
 
     def can_follow(self, name: str, wall_ms: int) -> bool:
@@ -24,7 +24,7 @@ class SeriesOrder:
         return self.newest_ms(name) < wall_ms + FUTURE_MS_MAX
 
     def stamp(self, id: str, series: str, own_ms: int, wall_ms: int, batch: dict[str, int]) -> int:
-        """`batch` collects the stamps of the members that are made but not yet stored, by name."""
+        """`batch` collects the stamps of the values that are made but not yet stored, by name."""
         name = name_in(id, series)
         after_ms = (batch.get(name) or self.newest_ms(name)) + 1
         # An alert that is out of order is better than one that is refused.

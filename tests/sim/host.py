@@ -29,7 +29,8 @@ from cluster.protocol.messages import (
 )
 from cluster.protocol.replica import Admitted
 from cluster.service import LEAVING
-from eventbus import Event, EventBus
+from eventbus import EventBus
+from eventbus.guard import Guard
 from node.admission import Admission, PostedRecord, PostResult, Submission, is_hidden
 from node.replication.replica import StoreReplica
 from storage import MemoryStore
@@ -48,12 +49,11 @@ RESTORED_AGE_MS = 3_000
 TICKS_AT_ONCE_MAX = 3
 
 
-class StrictBus(EventBus):
-    """The real bus catches the exception of a listener, which would hide a violation."""
+class StrictGuard(Guard):
+    """The real guard catches the exception of a listener or a hook, which would hide a violation."""
 
-    def publish(self, *events: Event) -> None:
-        for listener, _ in self._listeners if events else ():
-            listener(events)
+    def note_failure(self, part: str, error: Exception) -> None:
+        raise error
 
 
 class Host(StoreReplica):
@@ -82,7 +82,8 @@ class Host(StoreReplica):
         # By id: the time stamp of the latest tombstone that this node stored.
         self.told: dict[str, int] = {}
         self.store = self.store_type(world.ttl_ms, machine.limits)
-        self.bus = StrictBus()
+        self.bus = EventBus()
+        self.bus.guard = StrictGuard()
         self.suspended_s = 0.0  # for so long the monotonic clock has stood still
         admission = Admission(self.store, default_chain(world.ttl_ms), self.bus, world.ttl_ms)
         super().__init__(self.store, admission, lambda: self.now().wall_ms)

@@ -27,3 +27,7 @@ def in_values():
         on_events(values, events)
 
     Values._on_events = fail_for_22
+
+
+def in_hooks_of_values():
+    Values.newest = Values.newest_ms = _fail

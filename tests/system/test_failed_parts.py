@@ -1,5 +1,7 @@
 """An exception in one part of real nodes: posts and alarms go on, and the part is named."""
 
+from http.client import IncompleteRead
+
 import pytest
 
 from dayfly import Client
@@ -40,3 +42,21 @@ def test_posts_and_alarms_go_on_and_the_status_names_the_part(part, tmp_path):
         wait_until(lambda: {"still here", "late"} <= {r["raw"] for r in nas.listing()}, "the alarm rings")
         assert pi.answers
     assert "planted" in caught_failures[0]
+
+
+@pytest.mark.part_fails
+def test_a_request_that_needs_a_failed_hook_fails_and_others_go_on():
+    with cluster() as nodes:
+        pi = nodes.add("--name", "pi")
+        pi.kill()
+        pi.prepare = exceptions.in_hooks_of_values
+        pi.start()
+        nodes.wait_linked()
+        pi.post("plain")
+        assert pi.ask("GET", "/v1/records?newest=1").status == 500
+        assert b'dayfly_part_failures_total{part="values"} 1' in pi.ask("GET", "/metrics").body
+        with pytest.raises((IncompleteRead, ConnectionError)):  # The status line of a stream is already sent.
+            pi.ask("GET", "/v1/records?newest=1", accept="application/x-ndjson")
+        assert pi.ask("PUT", "/v1/series/home/heat", "22").status == 500
+        assert pi.ask("PUT", "/v1/series/jobs/a?in=10s&back=back", "late").status == 500
+        assert [record["raw"] for record in pi.listing()] == ["plain"]

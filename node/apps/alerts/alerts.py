@@ -67,7 +67,7 @@ class Alerts:
 
     def __init__(self, env: Environment, values: Values, restore: Callable[[], None] | None = None) -> None:
         store, admission, table = env.store, env.admission, env.table
-        admission.add_hooks(AlarmParts(table))
+        admission.add_hooks(AlarmParts(table), "alerts")
         if restore is not None:
             restore()
         index = PlanIndex()

@@ -71,7 +71,7 @@ class Videos(Application, AdmissionHooks):
         self._polled = Wakeup()
         self._guard = core.bus.guard
         uploads.files.add_observer(self, self.part)
-        admission.add_hooks(self)
+        admission.add_hooks(self, self.part)
 
     # --- following the node -----------------------------------------------------------------------------
 

@@ -57,7 +57,7 @@ class Values(Application, AdmissionHooks):
         self._numeric = SortedNames()  # those of them that have had a number
         self._load()
         bus.listen(self._on_events, self.part, first=True)
-        admission.add_hooks(self)
+        admission.add_hooks(self, self.part)
 
     def newest(self, name: str) -> Record | None:
         """Return the current value; None if there is none, or `ends: delete` came after it."""

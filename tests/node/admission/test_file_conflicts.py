@@ -7,6 +7,7 @@ from itertools import permutations
 import pytest
 
 from node.admission import PostedRecord, is_hidden
+from node.admission.hooks import AdmissionHooks
 from node.client import Client
 from node.client.transfer import FileTransfer
 from node.http_client.tus import TusUpload
@@ -160,3 +161,18 @@ def test_nodes_that_meet_serve_both_files(tmp_path, on_disk):
             b.start()
             wait_until(lambda: b.answers, "the node is back")
             wait_until(lambda: b.ask("GET", "/v1/files/sent").body == LATER, "the later file is on the disk")
+
+
+@pytest.mark.part_fails
+def test_a_file_stays_while_an_application_fails_to_prepare_its_version():
+    a, b = holding(b"1", 0), holding(b"2", 1)
+    (later,) = b.records()
+    hooks = AdmissionHooks()
+    hooks.prepare_version = lambda loser, version: 1 / 0
+    b.admission.add_hooks(hooks, "videos")
+    other = a.post("other")
+    b.take(*a.records())
+    assert {record.digest for record in b.records()} == {later.digest, other.digest}
+    assert b.bus.guard.failures == {"videos": 1}
+    del hooks.prepare_version
+    assert [name_of(record) for record in meet(a, b)].count("plan.txt") == 2

@@ -85,7 +85,7 @@ class Scheduler:
         self._last: Now | None = None  # the time of the last call of `wait_s` or `tick`
         self.tracker.load(expired)
         bus.listen(self.tracker.on_events, "alerts")
-        admission.add_hooks(self.tracker)
+        admission.add_hooks(self.tracker, "alerts")
 
     def wait_s(self, now: Now) -> float:
         """Return when to call `tick` again; infinity without plans and checks."""
