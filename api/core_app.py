@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from quart import Response, has_websocket_context, request, websocket
+from quart import Response, current_app, has_websocket_context, request, websocket
 from quart_trio import QuartTrio
 from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
 
@@ -24,7 +24,7 @@ def core_app(core: Core) -> QuartTrio:
     app = empty_app()
     app.before_request(partial(require_right, app))
     app.register_blueprint(core_routes.make_blueprint(core))
-    add_error_handlers(app)
+    add_error_handlers(app, advice="the routes of the core are /postNewData and /listAllRecentData")
     return app
 
 
@@ -44,11 +44,18 @@ async def require_right(app: QuartTrio) -> None:
         require_declared(app.view_functions[rule.endpoint], current_grant())
 
 
-def add_error_handlers(app: QuartTrio, paths: TopicPaths | None = None) -> None:
-    """Turn exceptions into responses. `paths` explains a wrong path that may be meant as a topic."""
+def add_error_handlers(
+    app: QuartTrio, paths: TopicPaths | None = None, advice: str = "/docs lists all routes"
+) -> None:
+    """Turn exceptions into responses.
+
+    Args:
+        paths: explains a wrong path that may be meant as a topic.
+        advice: tells a client that has asked for an unknown route where to find the right one.
+    """
     app.register_error_handler(Problem, _show_problem)
     app.register_error_handler(FileError, _show_file_error)
-    app.register_error_handler(HTTPException, partial(_show_http, paths))
+    app.register_error_handler(HTTPException, partial(_show_http, paths, advice))
     app.register_error_handler(Exception, _show_bug)
 
 
@@ -61,16 +68,18 @@ async def _show_file_error(error: FileError) -> Response:
     return await _show_problem(file_problem(error))
 
 
-async def _show_http(paths: TopicPaths | None, error: HTTPException) -> Response:
+async def _show_http(paths: TopicPaths | None, advice: str, error: HTTPException) -> Response:
     if has_websocket_context():
-        problem = Problem("not-found", "no WebSocket at this path; use /v1/ws or /websocket")
+        if any(rule.websocket for rule in current_app.url_map.iter_rules()):
+            advice = "use /v1/ws or /websocket"
+        problem = Problem("not-found", f"no WebSocket at this path; {advice}")
     elif isinstance(error, MethodNotAllowed):
         allowed = ", ".join(sorted(error.valid_methods or []))
         problem = Problem(
             "method", f"this route does not support {request.method[:40]}; use {allowed}", {"allow": allowed}
         )
     elif isinstance(error, NotFound):
-        problem = Problem("not-found", "no such route; /docs lists all routes", subcode="no-route")
+        problem = Problem("not-found", f"no such route; {advice}", subcode="no-route")
     else:
         problem = Problem("bad-request", str(error.description))
     if paths is not None and isinstance(error, MethodNotAllowed | NotFound) and not has_websocket_context():
