@@ -143,7 +143,7 @@ def list_item(class_name: str, method: Function) -> str:
     if isinstance(method, ast.AsyncFunctionDef):
         signature = f"async {signature}"
     if method.returns:
-        signature += f" -> {ast.unparse(method.returns)}"
+        signature += f" -> {ast.unparse(method.returns)}".replace("lazy.", "")  # See node/client/client.py.
     return f"- `{signature}`<br>\n  {summary(method)}".removesuffix("<br>\n  ")
 
 

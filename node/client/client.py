@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Literal
 
 from msgspec.structs import replace
 
+# The package imports its slow names at their first use. An annotation such as `lazy.Watch` thus costs nothing
+# at the start, and `typing.get_type_hints` can still resolve it.
+from node import client as lazy
 from node.client.base_client import BaseClient
 from node.client.encoding import record_path, wait_query
 from node.client.ids import LearnedPrefix
@@ -26,13 +29,6 @@ from node.schema.results import Receipt as Receipt
 
 if TYPE_CHECKING:
     from node.client.checks import CheckRequests
-    from node.client.progress import WatchState
-    from node.client.transfer import OnFileProgress
-    from node.client.value_watch import ValueWatch
-    from node.client.watch import Watch
-    from node.schema.files import FileView
-    from node.schema.media import VideoView
-    from node.schema.status import CheckDetail, Status
 
 # A client remembers this many of its posts. Earlier ones lie further back than the delay of an answer.
 POSTED_MAX = 256
@@ -334,11 +330,11 @@ class Client(BaseClient):
 
         self._checks.report(name, failure, RunFacts(run_id, run_time, exit_code, signal))
 
-    def check(self, name: str) -> CheckDetail:
+    def check(self, name: str) -> lazy.CheckDetail:
         """Return a check with its runs. If there is none of that name, the code is `not-found`."""
         return self._checks.check(name)
 
-    def checks(self, *, prefix: str = "") -> Iterator[CheckDetail]:
+    def checks(self, *, prefix: str = "") -> Iterator[lazy.CheckDetail]:
         """Yield the checks whose names begin with `prefix`, with their runs, in order."""
         return self._checks.checks(prefix)
 
@@ -354,7 +350,7 @@ class Client(BaseClient):
         """Return the pauses that have not ended."""
         return self._checks.pauses()
 
-    def status(self) -> Status:
+    def status(self) -> lazy.Status:
         """Return whether all checks, machines and destinations are fine. A bad state raises nothing."""
         return self._checks.status()
 
@@ -375,10 +371,10 @@ class Client(BaseClient):
         key_file: Path | None = None,
         wait: Literal["all"] | int | None = None,
         wait_s: float | None = None,
-        on_progress: OnFileProgress | None = None,
+        on_progress: Callable[[lazy.FileProgress], None] | None = None,
         resume_dir: Path | None = None,
         version: bool = False,
-    ) -> FileView:
+    ) -> lazy.FileView:
         """Upload a file. An interrupted upload resumes. If a node fails, it restarts on the next.
 
         Args:
@@ -416,9 +412,9 @@ class Client(BaseClient):
         to: str | Path | IO[bytes] = ".",
         *,
         force: bool = False,
-        on_progress: OnFileProgress | None = None,
+        on_progress: Callable[[lazy.FileProgress], None] | None = None,
         exact: bool = False,
-    ) -> FileView:
+    ) -> lazy.FileView:
         """Download the newest version of a file and check its SHA-256. A download resumes, on any node.
 
         Args:
@@ -445,7 +441,7 @@ class Client(BaseClient):
 
     def files(
         self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
-    ) -> Sequence[FileView]:
+    ) -> Sequence[lazy.FileView]:
         """Return the files that have not expired, oldest first. Arguments and errors are those of `list`."""
         from node.schema.files import FileView  # slow import
 
@@ -453,7 +449,7 @@ class Client(BaseClient):
             files = [file for _, file in response.items(FileView)]
         return files if last is None else files[::-1]
 
-    def video(self, id: str, *, wait_s: float = 0) -> VideoView:
+    def video(self, id: str, *, wait_s: float = 0) -> lazy.VideoView:
         """Return an uploaded video's encoding state and where to play it. Raises the same errors as `list`.
 
         Args:
@@ -477,7 +473,9 @@ class Client(BaseClient):
         with self.ask("GET", path) as response:
             return response.decode(dict[str, Any])
 
-    def watch(self, *, since: str = "now", prefix: str = "", resume: WatchState | None = None) -> Watch:
+    def watch(
+        self, *, since: str = "now", prefix: str = "", resume: lazy.WatchState | None = None
+    ) -> lazy.Watch:
         """Return an endless iterator of new records, which fails over between the nodes.
 
         The watch begins at this call, but connects, and may raise, only when it is first read.
@@ -499,7 +497,7 @@ class Client(BaseClient):
             posted=self._posted.copy(),
         )
 
-    def watch_values(self, prefix: str = "") -> ValueWatch:
+    def watch_values(self, prefix: str = "") -> lazy.ValueWatch:
         """Return an endless iterator of `(name, record)`: each current value, and then each change.
 
         The record is None when the name has no value any more, by retraction or expiry.

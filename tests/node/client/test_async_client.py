@@ -5,14 +5,14 @@ import gc
 import inspect
 import io
 import threading
+import typing
 from contextlib import ExitStack, suppress
 
 import pytest
 import trio
 
+import dayfly
 from dayfly import AsyncClient, Client, NodeRefused
-from node.client import late_names
-from node.client.transfer import OnFileProgress
 from tests.api.nodes import lone_node
 from tests.processes import wait_until
 
@@ -54,13 +54,23 @@ def node():
         yield node
 
 
+def test_the_type_hints_of_all_public_methods_can_be_resolved():
+    classes = filter(inspect.isclass, (getattr(dayfly, name) for name in dayfly.__all__))
+    hints = {
+        method: typing.get_type_hints(method)
+        for each in classes
+        for name, method in inspect.getmembers(each, inspect.isfunction)
+        if name == "__init__" or not name.startswith("_")
+    }
+    assert hints[Client.watch]["return"] is dayfly.Watch
+
+
 def test_it_has_the_methods_and_arguments_of_the_blocking_client():
-    late_types = {**vars(late_names), "OnFileProgress": OnFileProgress}
     for name, method in inspect.getmembers(Client, inspect.isfunction):
         if not name.startswith(("_", "ask", "pages")):
             assert (
                 inspect.signature(getattr(AsyncClient, name)).parameters
-                == inspect.signature(method, eval_str=True, locals=late_types).parameters
+                == inspect.signature(method, eval_str=True).parameters
             )
 
 
