@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from functools import partial
 from hashlib import sha256
+from math import inf
 
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import WireRecord
@@ -38,14 +39,13 @@ class Studio(Host):
         super().__init__(world, machine, join)
         self.job_index = JobIndex(lambda id: self.store.get(id, self.now().wall_ms), world.ttl_ms)
         self.scheduler = JobScheduler(
-            self.job_index, self, self.node_id.hex(), self.name, 1, world.rng.uniform(1, 4)
+            self.job_index, self, self.node_id.hex(), self.name, 1, 1 + 3 * self.node_id[0] / 256
         )
         self.broken = self.small = False
         self.lacks: set[str] = set()
         self.lost: set[str] = set()
         self.encoding: tuple[Job, Claim] | None = None
-        self._poll_due = False
-        self._later(world.rng.random(), self._poll_every_second)
+        self._poll_s = inf
         self.bus.listen(self._on_events)
 
     def upload(self, id: str, work_s: int = 5, name: str = "", ttl_s: int | None = None) -> Record | None:
@@ -137,6 +137,7 @@ class Studio(Host):
         if self.encoding == (job, claim):
             self.encoding = None
             self.scheduler.ended(job, outcome, self.now())
+            self._poll_in(0.0)
 
     def _publish(self, submission: Submission) -> Record | None:
         record = submission.record
@@ -160,19 +161,23 @@ class Studio(Host):
                     self._later(0.0, partial(self._publish, Submission(PostResult.STORED, record)))
 
     def _note(self, record: Record) -> None:
-        if self.job_index.note(record) and not self._poll_due:
-            self._poll_due = True
-            self._later(0.01, self._poll)
+        self.job_index.note(record)
+        self._poll_in(0.0)
 
-    def _poll(self) -> None:
-        self._poll_due = False
+    def _poll_in(self, wait_s: float) -> None:
+        at_s = self.world.now_s + wait_s + 0.01
+        if self.job_index.jobs and at_s < self._poll_s:
+            self._poll_s = at_s
+            self.world.at(at_s, partial(self.do, partial(self._poll, at_s)))
+
+    def _poll(self, at_s: float) -> None:
+        if at_s != self._poll_s:
+            return
+        self._poll_s = inf
         if self.engine.ready:
             members = [*self.links, *(member.node_id for member in self.engine.liveness.listed)]
             self.scheduler.poll({member.hex() for member in members}, self.now())
-
-    def _poll_every_second(self) -> None:
-        self._poll()
-        self._later(1.0, self._poll_every_second)
+        self._poll_in(1.0)
 
     def _later(self, seconds: float, action: Callable[[], None]) -> None:
         self.world.at(self.world.now_s + seconds, partial(self.do, action))
