@@ -1,9 +1,8 @@
-"""Video jobs in the simulator. Records, job index and scheduler are real. Encoders and files are not."""
+"""Simulated video jobs. Records, job index, scheduler and driver are real; encoders and files are not."""
 
 from collections.abc import Callable, Sequence
 from functools import partial
 from hashlib import sha256
-from math import inf
 
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import WireRecord
@@ -11,10 +10,12 @@ from cluster.protocol.replica import Admitted
 from eventbus import Event, RecordStored
 from node.admission import OwnRecord, PostedRecord, PostResult, Submission
 from node.admission.file_conflicts import VETO_PREFIX
+from node.apps.media.driver import JobDriver
 from node.apps.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex, Rendition
-from node.apps.media.jobs import JobScheduler, JobStatus
+from node.apps.media.jobs import JobStatus
 from tests.sim.faults import Chaos
 from tests.sim.host import Host
+from tests.sim.tasks import SimulatedTimer, start_task
 from tests.sim.world import Machine, Violation, World
 from validator import Record
 from validator.manifest import FILE_TYPE, Manifest
@@ -38,14 +39,16 @@ class Studio(Host):
     def __init__(self, world: World, machine: Machine, join: tuple[str, ...] = ()) -> None:
         super().__init__(world, machine, join)
         self.job_index = JobIndex(lambda id: self.store.get(id, self.now().wall_ms), world.ttl_ms)
-        self.scheduler = JobScheduler(
-            self.job_index, self, self.node_id.hex(), self.name, 1, 1 + 3 * self.node_id[0] / 256
+        timer = SimulatedTimer(self, late_s=0.01)
+        self._driver = JobDriver(
+            self.job_index, self, node_id=self.node_id, name=self.name, slots=1, timer=timer, clock=self.now
         )
+        self.scheduler = self._driver.scheduler
         self.broken = self.small = False
         self.lacks: set[str] = set()
         self.lost: set[str] = set()
         self.encoding: tuple[Job, Claim] | None = None
-        self._poll_s = inf
+        start_task(self._driver.run, lambda: self.engine.ready, self._running_peers)
         self.bus.listen(self._on_events)
 
     def upload(self, id: str, work_s: int = 5, name: str = "", ttl_s: int | None = None) -> Record | None:
@@ -72,13 +75,13 @@ class Studio(Host):
     def retract(self, id: str) -> Submission:
         submission = super().retract(id)
         if submission.record is not None:
-            self._note(submission.record)
+            self._driver.on_record(submission.record)
         return submission
 
     def admit(self, records: Sequence[WireRecord], peer: str) -> Admitted:
         admitted = super().admit(records, peer)
         for record in self.lookup(admitted.stored):
-            self._note(record)
+            self._driver.on_record(record)
         return admitted
 
     # --- `Executor` -------------------------------------------------------------------------------------
@@ -136,8 +139,7 @@ class Studio(Host):
     def _end(self, job: Job, claim: Claim, outcome: Encoded | GaveUp | None) -> None:
         if self.encoding == (job, claim):
             self.encoding = None
-            self.scheduler.ended(job, outcome, self.now())
-            self._poll_in(0.0)
+            self._driver.on_end(job, outcome)
 
     def _publish(self, submission: Submission) -> Record | None:
         record = submission.record
@@ -146,7 +148,7 @@ class Studio(Host):
         self.world.note(f"{self} posts {record.id}: {record.raw}")
         self.world.posted.setdefault(record.digest, (record, self.world.now_s))
         self.feed(io.RecordsPosted([record.digest]))
-        self._note(record)
+        self._driver.on_record(record)
         return record
 
     def _on_events(self, events: Sequence[Event]) -> None:
@@ -160,24 +162,9 @@ class Studio(Host):
                     self.world.posted.setdefault(record.digest, (record, self.world.now_s))
                     self._later(0.0, partial(self._publish, Submission(PostResult.STORED, record)))
 
-    def _note(self, record: Record) -> None:
-        self.job_index.note(record)
-        self._poll_in(0.0)
-
-    def _poll_in(self, wait_s: float) -> None:
-        at_s = self.world.now_s + wait_s + 0.01
-        if self.job_index.jobs and at_s < self._poll_s:
-            self._poll_s = at_s
-            self.world.at(at_s, partial(self.do, partial(self._poll, at_s)))
-
-    def _poll(self, at_s: float) -> None:
-        if at_s != self._poll_s:
-            return
-        self._poll_s = inf
-        if self.engine.ready:
-            members = [*self.links, *(member.node_id for member in self.engine.liveness.listed)]
-            self.scheduler.poll({member.hex() for member in members}, self.now())
-        self._poll_in(1.0)
+    def _running_peers(self) -> set[str]:
+        peers = [*self.links, *(peer.node_id for peer in self.engine.liveness.listed)]
+        return {peer.hex() for peer in peers}
 
     def _later(self, seconds: float, action: Callable[[], None]) -> None:
         self.world.at(self.world.now_s + seconds, partial(self.do, action))

@@ -1,9 +1,10 @@
-"""Drive the `JobScheduler`, and answer clients' queries about videos. Idle while the cluster has none."""
+"""Give the `JobDriver` a real node, and answer clients' queries about videos."""
 
 import math
 import time
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
@@ -11,13 +12,14 @@ import trio
 from msgspec.structs import replace
 
 from cluster.protocol.engine_io import Now
-from eventbus import Wakeup
+from eventbus.timer import Timer
 from node.admission.hooks import AdmissionHooks
 from node.application import Application
 from node.apps.files.files import File
 from node.apps.files.uploads import Uploads
+from node.apps.media.driver import JOB_POLL_S, JobDriver
 from node.apps.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex
-from node.apps.media.jobs import CLAIM_GRACE_S, JOB_TRIES_MAX, JobScheduler, JobStatus
+from node.apps.media.jobs import CLAIM_GRACE_S, JOB_TRIES_MAX, JobStatus
 from node.apps.media.worker import JOB_FREE_BYTES, Worker
 from node.core import Core
 from node.schema.file_error import FileError
@@ -25,7 +27,6 @@ from node.schema.media import MediaView, QualityView, TryView, VideoView, play_p
 from storage import durability_of
 from validator import Record
 
-JOB_POLL_S: Final = 1.0
 # The largest share of the event loop's time that polling may take.
 JOB_POLL_SHARE: Final = 0.1
 
@@ -48,6 +49,20 @@ class ReadyVideo(NamedTuple):
     prefix: str
 
 
+class _PacedTimer(Timer):
+    """Begins each sleep with a pause that no `wake` ends, to keep polling within `JOB_POLL_SHARE`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._woken_cpu_s: float | None = None
+
+    async def sleep(self, seconds: float) -> None:
+        if self._woken_cpu_s is not None:
+            await trio.sleep(min((time.thread_time() - self._woken_cpu_s) / JOB_POLL_SHARE, JOB_POLL_S))
+        await super().sleep(seconds)
+        self._woken_cpu_s = time.thread_time()
+
+
 class Videos(Application, AdmissionHooks):
     """The application for videos. It is also a `FileObserver`."""
 
@@ -63,12 +78,16 @@ class Videos(Application, AdmissionHooks):
         self.worker = Worker(config, self._job_index, admission, uploads, clock, self._ended)
         durability = durability_of(store)
         self.worker.misses_records = durability is not None and durability.report.left_out > 0
-        slots, patience_s = 0 if self._is_off else config.encoders, 1 + 3 * cluster.node_id[0] / 256
-        self._scheduler = JobScheduler(
-            self._job_index, self.worker, cluster.node_id.hex(), cluster.name, slots, patience_s
+        self._driver = JobDriver(
+            self._job_index,
+            self.worker,
+            node_id=cluster.node_id,
+            name=cluster.name,
+            slots=0 if self._is_off else config.encoders,
+            timer=_PacedTimer(),
+            clock=clock,
         )
-        self._wakeup = Wakeup()
-        self._polled = Wakeup()
+        self._scheduler = self._driver.scheduler
         self._guard = core.bus.guard
         uploads.files.add_observer(self, self.part)
         admission.add_hooks(self, self.part)
@@ -76,33 +95,22 @@ class Videos(Application, AdmissionHooks):
     # --- following the node -----------------------------------------------------------------------------
 
     def on_record(self, record: Record) -> None:
-        """Index a new record that is a file, replaces one, or belongs to a job."""
-        self._job_index.note(record)
-        self.notify()
+        self._driver.on_record(record)
 
     def on_whole(self) -> None:
         self.notify()
 
     def notify(self) -> None:
-        if self._job_index.jobs:
-            self._wakeup.notify()
+        self._driver.wake()
 
     async def run(self) -> None:
         await self._opened.wait()
+        keep_polling = partial(self._driver.run, lambda: self._cluster.ready, self._running_peers)
         async with trio.open_nursery() as self.worker.nursery:
-            await self._guard.restarting(self.part, self._keep_polling)  # Running encoders go on meanwhile.
+            await self._guard.restarting(self.part, keep_polling)  # Running encoders go on meanwhile.
 
-    async def _keep_polling(self) -> None:
-        while True:
-            with trio.move_on_after(JOB_POLL_S if self._job_index.jobs else math.inf):
-                await self._wakeup.take()
-            self._wakeup.pending = False  # also after a timeout: this poll covers it
-            began_s = time.thread_time()
-            if self._cluster.ready:
-                peers = self._cluster.status().peers
-                self._scheduler.poll({peer.id for peer in peers if peer.is_running}, self._clock())
-            self._polled.notify()
-            await trio.sleep(min((time.thread_time() - began_s) / JOB_POLL_SHARE, JOB_POLL_S))
+    def _running_peers(self) -> set[str]:
+        return {peer.id for peer in self._cluster.status().peers if peer.is_running}
 
     def on_closing(self) -> None:
         """Release this node's claims, so that others can take over at once."""
@@ -111,12 +119,11 @@ class Videos(Application, AdmissionHooks):
     async def wait_for_poll(self) -> None:
         """Wait for the next poll, but at most `JOB_POLL_S`."""
         with trio.move_on_after(JOB_POLL_S):
-            await self._polled.wait()
+            await self._driver.polled.wait()
 
     def _ended(self, job: Job, outcome: Encoded | GaveUp | None) -> None:
         with self._guard.catching(self.part):
-            self._scheduler.ended(job, outcome, self._clock())
-        self.notify()
+            self._driver.on_end(job, outcome)
 
     # --- what people ask for ----------------------------------------------------------------------------
 
