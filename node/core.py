@@ -42,9 +42,21 @@ from node.schema.node import JournalView
 from node.settings.config import Config
 from node.settings.signing_keys import read_signature
 from node.version import VERSION
-from storage import Kind, Store, StoreLimits, StoreStatistics, candidates_of, durability_of, open_store
+from storage import (
+    READ_BYTES,
+    Kind,
+    Store,
+    StoreLimits,
+    StoreStatistics,
+    StoreUnreadable,
+    durability_of,
+    open_store,
+)
 from validator import Record, Validator, Verdict, default_chain, key_bound
 from validator.series_note import SeriesNote, note_id, read_note
+
+# `api` does not import `storage`, and gets these names here.
+__all__ = ["READ_BYTES", "Core", "StoreUnreadable", "data_dir_of"]
 
 _Application = TypeVar("_Application", bound=Application)
 
@@ -105,7 +117,6 @@ class Core(StoreReplica):
         self.store = store
         self._applications: list[Application] = []
         self._has_started = False
-        self._candidates = candidates_of(store)
         self._durability = durability_of(store)
         self._clock = clock
         self._commits = None if self._durability is None else Commits(self._durability.writer)
@@ -331,9 +342,11 @@ class Core(StoreReplica):
         note = self._store.get(note_id(id), self.wall_ms())
         return None if note is None else read_note(note.raw)
 
-    def listing(self, after: bytes, count_max: int = 1_000) -> list[tuple[bytes, Record | None]]:
+    def listing(
+        self, after: bytes, count_max: int = 1_000, bytes_max: int | None = None
+    ) -> list[tuple[bytes, Record | None]]:
         """Return (key, record) pairs after the key `after`, in order of expiry. Hidden records are None."""
-        records = self.page(after, count_max)
+        records = self.page(after, count_max, bytes_max)
         return [(record.key, None if is_hidden(record) else record) for record in records]
 
     def living_tag(self) -> str:
@@ -352,6 +365,7 @@ class Core(StoreReplica):
         prefix: str | tuple[str, ...] = "",
         kinds: tuple[Kind, ...] = (),
         floor_ms: int = 0,
+        bytes_max: int | None = None,
     ) -> list[tuple[int, Record | None]]:
         """Return (sequence number, record) pairs after `seq`, in arrival order. Hidden records are None.
 
@@ -361,9 +375,10 @@ class Core(StoreReplica):
         Args:
             backwards: go back from `seq` instead, newest first.
             tombstones: do not hide tombstones.
+            bytes_max: read one slice (see `StoreReader`). Then only an empty list means that none is left.
         """
         prefixes = (prefix,) if prefix and isinstance(prefix, str) else prefix or ()
-        arrived = self._candidates(
+        arrived = self.reader.candidates(
             seq,
             self.wall_ms(),
             count_max,
@@ -371,6 +386,7 @@ class Core(StoreReplica):
             prefixes=prefixes,
             kinds=kinds,
             floor_ms=floor_ms,
+            bytes_max=bytes_max,
         )
         leave_out = is_reserved if tombstones else is_hidden
         return [(seq, None if leave_out(record) else record) for seq, record in arrived]
