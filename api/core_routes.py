@@ -104,7 +104,16 @@ async def answer_post(node: Core, body: bytes, content_type: str) -> Reply:
     # As in the legacy server, the media type is ignored, and names match in any letter case.
     names = OriginalRecord.__struct_fields__
     ignored: list[str] = []
-    posted = parse_placed(node, body, _DECODER, names, _as_posted, ignored, "", content_type)
+    posted = parse_placed(
+        node=node,
+        body=body,
+        decoder=_DECODER,
+        names=names,
+        record_of=_as_posted,
+        ignored=ignored,
+        advice="",
+        content_type=content_type,
+    )
     try:
         _, is_new = await publish(node, _as_posted(posted))
     except Problem as problem:

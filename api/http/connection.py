@@ -129,7 +129,14 @@ class ClientConnection:
         with self._all_tasks:
             async with tasks:
                 self._http = GuardedH11(
-                    self._state, self._app, tasks, is_https, client, server, self._handle, self._slot
+                    state=self._state,
+                    app=self._app,
+                    tasks=tasks,
+                    is_https=is_https,
+                    client=client,
+                    server=server,
+                    send=self._handle,
+                    slot=self._slot,
                 )
                 await self._read()
         self._count_cut(self._all_tasks.cancelled_caught)

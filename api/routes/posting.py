@@ -110,7 +110,16 @@ async def answer_post(
 
 def _parse_record(node: Core, data: bytes, notes: list[str], advice: str, content_type: str) -> PostedRecord:
     names = PostedRecord.__struct_fields__
-    return parse_placed(node, data, _DECODER, names, lambda posted: posted, notes, advice, content_type)
+    return parse_placed(
+        node=node,
+        body=data,
+        decoder=_DECODER,
+        names=names,
+        record_of=lambda posted: posted,
+        ignored=notes,
+        advice=advice,
+        content_type=content_type,
+    )
 
 
 def posted_text(body: bytes, id: str | None = None) -> PostedRecord:

@@ -83,8 +83,17 @@ class Pings:
         fingerprint = self._reconciliation.fingerprint(*peer.ping_window_ms)
         held = len(self._holdings)
         rtt_us = int((peer.rtt_ms or 0.0) * 1000)
-        ages_ms, checksum = (lower_age_ms, upper_age_ms), self._link_state.checksum
-        return Ping(peer.ping_seq, now.wall_ms, lag_ms, held, *ages_ms, fingerprint, rtt_us, checksum)
+        return Ping(
+            seq=peer.ping_seq,
+            wall_ms=now.wall_ms,
+            lag_ms=lag_ms,
+            records=held,
+            lower_age_ms=lower_age_ms,
+            upper_age_ms=upper_age_ms,
+            fingerprint=fingerprint,
+            rtt_us=rtt_us,
+            topology=self._link_state.checksum,
+        )
 
     def _compare(self, node_id: bytes, same: bool, now: Now) -> list[Effect]:
         peer = self._membership.peers[node_id]

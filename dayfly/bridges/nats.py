@@ -300,13 +300,13 @@ class NatsBridge:
         suffix = nats_names.id_suffix(stored.stream, stored.sequence.stream, stored.timestamp)
         try:
             incoming = self._rules.incoming(
-                topic,
-                message.data,
-                headers,
-                math.inf,
-                self._wall_ms(),
-                headers.get("content-type", ""),
-                suffix,
+                topic=topic,
+                payload=message.data,
+                properties=headers,
+                ttl_s=math.inf,
+                wall_ms=self._wall_ms(),
+                content_type=headers.get("content-type", ""),
+                id_suffix=suffix,
             )
         except ValueError as error:
             self._skip(_name_of(message), str(error))

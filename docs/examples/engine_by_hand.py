@@ -44,7 +44,20 @@ class ExampleNode:
 
     def hello(self) -> Hello:
         """Say who this node is, as the first message on every link does."""
-        return Hello(1, 1, [], self.id, 0, "example", self.name, 0, "", "", len(self), NOW.wall_ms)
+        return Hello(
+            protocol_min=1,
+            protocol_max=1,
+            features=[],
+            node_id=self.id,
+            incarnation=0,
+            cluster="example",
+            name=self.name,
+            port=0,
+            http="",
+            rules="",
+            records=len(self),
+            wall_ms=NOW.wall_ms,
+        )
 
 
 def main() -> None:

@@ -285,9 +285,20 @@ class Client(BaseClient):
         """
         from node.client.checks import RunFacts, When  # slow import
 
-        when = When(within, cron, grace, tz, remind, values, failures, keep_output)
+        when = When(
+            within=within,
+            cron=cron,
+            grace=grace,
+            tz=tz,
+            remind=remind,
+            values=values,
+            failures=failures,
+            keep_output=keep_output,
+        )
         run = RunFacts(run_id, run_time, exit_code, signal)
-        return self._checks.expect(name, when, raw, failure, attributes or {}, ttl, run)
+        return self._checks.expect(
+            name=name, when=when, raw=raw, failure=failure, attributes=attributes or {}, ttl=ttl, run=run
+        )
 
     def define(
         self,
@@ -312,7 +323,16 @@ class Client(BaseClient):
         """
         from node.client.checks import When  # slow import
 
-        when = When(within, cron, grace, tz, remind, values, failures, keep_output)
+        when = When(
+            within=within,
+            cron=cron,
+            grace=grace,
+            tz=tz,
+            remind=remind,
+            values=values,
+            failures=failures,
+            keep_output=keep_output,
+        )
         return self._checks.define(name, when, raw, attributes or {}, ttl)
 
     def report(

@@ -218,7 +218,13 @@ class Waiter:
             peers = [PeerReach(name, round((s - self._start_s) * 1000, 3), via) for name, via, s in named]
             for digest, count in zip(digests, counts, strict=True):
                 found[digest] = Reach(
-                    count, of, round(took_s * 1000), scope, peers, isolated and count < of, lost
+                    ok=count,
+                    of=of,
+                    ms=round(took_s * 1000),
+                    scope=scope,
+                    peers=peers,
+                    isolated=isolated and count < of,
+                    lost=lost,
                 )
         if timed and found and all(reach.ok == reach.of for reach in found.values()):
             self._waiters.reach.observe(took_s)

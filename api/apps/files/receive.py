@@ -462,16 +462,17 @@ def as_version(posted: PostedFile) -> PostedFile:
 
 def file_view(node: Node, file: File) -> FileView:
     record, m = file
-    times = record.time_stamp, node.ends_at(record)
-    chunks, video = (m.chunks, node.files.chunks(file)[0]), video_path(record.id) if is_video(m) else ""
+    video = video_path(record.id) if is_video(m) else ""
     return FileView(
-        record.id,
-        m.name,
-        m.size,
-        m.type,
-        m.sha256,
-        *times,
-        *chunks,
+        id=record.id,
+        name=m.name,
+        size=m.size,
+        type=m.type,
+        sha256=m.sha256,
+        time_stamp=record.time_stamp,
+        expires_at=node.ends_at(record),
+        chunks=m.chunks,
+        chunks_here=node.files.chunks(file)[0],
         video=video,
         mode=m.mode,
         mtime_ms=m.mtime_ms,

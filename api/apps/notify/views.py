@@ -20,7 +20,16 @@ def rule_view(node: Node, key: str, rule: Rule) -> RuleView:
     settings = rule.name, rule.shown_url, list(rule.prefixes), rule.min_priority, rule.every_ms
     sender = node.forwarder.senders.get(key)
     if sender is None:
-        return RuleView(*settings, "failing", "", [], 0, None, "", None)
+        return RuleView(
+            *settings,
+            state="failing",
+            sender="",
+            nodes=[],
+            waiting=0,
+            last_success=None,
+            last_error="",
+            last_error_at=None,
+        )
     status = sender.status()
     return RuleView(
         *settings,

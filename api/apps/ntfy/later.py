@@ -79,7 +79,15 @@ async def send_later(
         await await_registry(node)
     try:
         made = await schedule(
-            node, name, posted, due_ms, recovery_text, None, failure, report_id, check_schedule
+            node=node,
+            name=name,
+            posted=posted,
+            due_ms=due_ms,
+            recovery_text=recovery_text,
+            wait=None,
+            failure=failure,
+            report_id=report_id,
+            check_schedule=check_schedule,
         )
     except Problem as problem:
         if problem.code == "bad-delay":

@@ -75,7 +75,15 @@ async def schedule(
         node,
         name,
         lambda: node.plans.schedule(
-            name, posted, due_ms, recovery_text, failure, report_id, check_schedule, options=options, run=run
+            name=name,
+            posted=posted,
+            due_ms=due_ms,
+            recovery_text=recovery_text,
+            failure=failure,
+            report_id=report_id,
+            check_schedule=check_schedule,
+            options=options,
+            run=run,
         ),
         wait,
     )

@@ -56,7 +56,7 @@ def is_on(query: Mapping[str, str], name: str) -> bool:
 
 
 def as_value(name: str, posted: PostedRecord, wall_ms: int) -> PostedRecord:
-    """Make `posted` a member of the series. A client that signs, or may repeat itself, chooses the id."""
+    """Make `posted` a value of the series. A client that signs, or may repeat itself, chooses the id."""
     attributes = posted.attributes or {}
     id, series = new_value_id(name, wall_ms)
     if posted.id is None and posted.signature is not None:

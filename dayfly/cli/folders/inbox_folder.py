@@ -285,8 +285,19 @@ class InboxFolder:
 
 def _entry(version: Version, old: Saved | None, wanted: str, number: int, ours: bool) -> Saved:
     until_ms = max(version.expires_at, old.until_ms if old else 0)
-    record = version.name, version.id, version.time_stamp, version.digest, until_ms
-    return Saved(*record, version.size, version.sha256, wanted, number, numbered(wanted, number), ours)
+    return Saved(
+        name=version.name,
+        id=version.id,
+        time_stamp=version.time_stamp,
+        digest=version.digest,
+        until_ms=until_ms,
+        size=version.size,
+        sha256=version.sha256,
+        wanted=wanted,
+        number=number,
+        path=numbered(wanted, number),
+        ours=ours,
+    )
 
 
 def _is_file(path: str) -> bool:

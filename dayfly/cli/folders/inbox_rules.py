@@ -37,9 +37,18 @@ class Version(NamedTuple):
     def view(self) -> FileView:
         """Describe the file to download. Others choose what arrives, so nothing is executable."""
         mode = None if self.mode is None else self.mode & 0o666
-        times = self.time_stamp, self.expires_at
         return FileView(
-            self.id, "", self.size, "", self.sha256, *times, 0, 0, mode=mode, mtime_ms=self.mtime_ms
+            id=self.id,
+            name="",
+            size=self.size,
+            type="",
+            sha256=self.sha256,
+            time_stamp=self.time_stamp,
+            expires_at=self.expires_at,
+            chunks=0,
+            chunks_here=0,
+            mode=mode,
+            mtime_ms=self.mtime_ms,
         )
 
 
@@ -58,9 +67,17 @@ def version_in(record: ReceivedRecord) -> Version | None:
         # The head stays, because a token for `backups/web*` must not write `backups/db.tar`.
         own = local_name(safe_name(manifest.name))
         wanted = folder + slash + (own if own.startswith(head) else _fitted(head + own))
-    place = name, record.time_stamp, record.digest, record.id
     return Version(
-        *place, record.expires_at, manifest.size, manifest.sha256, wanted, manifest.mode, manifest.mtime_ms
+        name=name,
+        time_stamp=record.time_stamp,
+        digest=record.digest,
+        id=record.id,
+        expires_at=record.expires_at,
+        size=manifest.size,
+        sha256=manifest.sha256,
+        wanted=wanted,
+        mode=manifest.mode,
+        mtime_ms=manifest.mtime_ms,
     )
 
 

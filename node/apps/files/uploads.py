@@ -73,9 +73,17 @@ class PostedFile(msgspec.Struct, frozen=True):
         """Return the manifest for the bytes that `hashed` describes, and that begin with `head`."""
         # A signature covers the type.
         type = type_by_content(self.name, self.type, head) if self.signature is None else self.type
-        texts = self.charset, self.message, self.markdown
         return Manifest(
-            self.name, hashed.size, type, hashed.sha256, hashed.pages, *texts, self.mode, self.mtime_ms
+            name=self.name,
+            size=hashed.size,
+            type=type,
+            sha256=hashed.sha256,
+            pages=hashed.pages,
+            charset=self.charset,
+            message=self.message,
+            markdown=self.markdown,
+            mode=self.mode,
+            mtime_ms=self.mtime_ms,
         )
 
     def record(self, text: str) -> PostedRecord:

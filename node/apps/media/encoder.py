@@ -241,5 +241,14 @@ class Encoder:
 
 
 def _rendition(step: PlannedFile, index: Mp4Index) -> Rendition:
-    rates, place = (index.bandwidth, index.average_bandwidth), (index.start, index.stop)
-    return Rendition(step.name, index.codecs, step.width, step.height, *rates, index.timescale, *place)
+    return Rendition(
+        name=step.name,
+        codecs=index.codecs,
+        width=step.width,
+        height=step.height,
+        bandwidth=index.bandwidth,
+        average_bandwidth=index.average_bandwidth,
+        timescale=index.timescale,
+        index_start=index.start,
+        index_stop=index.stop,
+    )

@@ -235,14 +235,16 @@ class Videos(Application, AdmissionHooks):
         tries = [_try_view(job, claim, end) for claim, end in status.tries]
         query = "?exact=1" if self._has_versions(video.id) else ""  # else the id would mean the newest
         view = VideoView(
-            *(video.id, job.manifest.name, job.manifest.size, job.key, status.state),
-            *(
-                video.time_stamp,
-                video.ends_at(self._config.ttl_ms),
-                f"/v1/files/{id}{query}",
-                play_path(video.id) + query,
-                tries,
-            ),
+            id=video.id,
+            name=job.manifest.name,
+            size=job.manifest.size,
+            key=job.key,
+            state=status.state,
+            time_stamp=video.time_stamp,
+            expires_at=video.ends_at(self._config.ttl_ms),
+            original=f"/v1/files/{id}{query}",
+            play=play_path(video.id) + query,
+            tries=tries,
             detail=next((end.detail for _, end in reversed(status.tries) if end and end.counts), ""),
         )
         if self._is_off:

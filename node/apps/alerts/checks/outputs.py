@@ -34,7 +34,7 @@ class Output(Struct, frozen=True):
 
     Attributes:
         id: that of the failure's record, or the id that it would have had.
-        posted_id: that of the record which told of this trouble, if it is another.
+        posted_id: that of the record which opened this alert, if it is another.
         defined: the version of the definition that asked for it. An earlier one is no reason to erase it.
     """
 

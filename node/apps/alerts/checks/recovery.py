@@ -1,4 +1,4 @@
-"""When a recovery is posted: the text `back` of a check, which tells that its trouble is over.
+"""When a recovery is posted: the text `back` of a check, which says that its alert is over.
 
 A recovery is posted with a successful report, never by a timer, and only by what the node knows at that time.
 A report comes in one of two ways:

@@ -30,7 +30,7 @@ MACHINES: Final = "machines"
 LATE: Final = "late"
 # What one job can cause again and again: failures, recoveries and reminders.
 RUNS: Final = "runs"
-# The tickets and receipts of forwarding.
+# The tickets and `Delivered` entries of forwarding.
 FORWARDING: Final = "forwarding"
 
 

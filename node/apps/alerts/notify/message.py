@@ -93,14 +93,14 @@ def message_of(record: Record) -> Message:
         text = f"{manifest.message}\n{manifest.name} ({manifest.size:,} bytes)".lstrip("\n")
     tags = tuple(tags_in(attributes))
     return Message(
-        record.id,
-        shorten(attributes.get("title", ""), TITLE_CHARS_MAX),
-        _shorten(text, TEXT_CHARS_MAX, tags),
-        priority_in(attributes),
-        tags,
-        attributes.get("click", ""),
-        name_of(record),
-        record,
+        id=record.id,
+        title=shorten(attributes.get("title", ""), TITLE_CHARS_MAX),
+        text=_shorten(text, TEXT_CHARS_MAX, tags),
+        priority=priority_in(attributes),
+        tags=tags,
+        click=attributes.get("click", ""),
+        sequence=name_of(record),
+        record=record,
     )
 
 

@@ -306,13 +306,13 @@ class Planner:
         # A name that is expected has its definition already, or `check` is guessed from its plan.
         is_guess = status is not None
         return self.schedule(
-            name,
-            posted,
-            due_ms,
-            check.back,
-            failure,
-            report_id,
-            check.schedule,
+            name=name,
+            posted=posted,
+            due_ms=due_ms,
+            recovery_text=check.back,
+            failure=failure,
+            report_id=report_id,
+            check_schedule=check.schedule,
             options=check.options,
             run=run,
             is_guess=is_guess,
