@@ -2,7 +2,7 @@
 clients of the other node wait meanwhile.
 
 The first node is filled with records. Then a client posts further records to it, one at a time at a steady
-rate. At first the node is alone. Then a new node starts and gets all records from it. Every 20 ms this
+rate. At first the node is alone. Then a new node starts and gets all records from it. Meanwhile this
 program asks the new node how many records it holds. The measurement ends when the new node holds every record
 that the first node had confirmed before the question.
 """
@@ -17,7 +17,7 @@ from scripts.benches.machine import cpu_s, rss_mb
 from scripts.benches.nodes import Client, batch_of, bench_cluster, raw_of
 from scripts.benches.report import Figures, Step, percentile
 from scripts.benches.throughput import check_batch
-from tests.processes import NodeProcess, wait_until
+from tests.processes import Cluster, NodeProcess, wait_until
 
 FILL_RECORDS = 5_000
 POST_INTERVAL_S = 0.005
@@ -26,7 +26,7 @@ BEFORE_S = 3.0
 
 SETTLE_S = 2.0
 POLL_S = 0.02
-TIMEOUT_S = 300.0
+TIMEOUT_S = 1800.0
 
 
 @dataclass
@@ -68,33 +68,39 @@ def measure_catchup(records: int, step: Step) -> Figures:
         step("starting", 0.0)
         serving = made.start(1)[0]
         _fill(serving, records, step)
-        time.sleep(SETTLE_S)
-        poster = Poster(serving.port)
-        begin_s, begin_cpu_s = time.monotonic(), cpu_s(serving.pid)
-        poster.start()
-        time.sleep(BEFORE_S)
-        wait_until(lambda: bool(poster.spans), "the first node takes a post")
-        start_s, posts = time.monotonic(), len(poster.spans)
-        post_cpu_s = (cpu_s(serving.pid) - begin_cpu_s) / posts
-        fresh = made.add()
-        wait_until(lambda: _listens(fresh), "the new node answers")
-        listens_s, served_s, took_s = time.monotonic(), cpu_s(serving.pid), cpu_s(fresh.pid)
-        posts = len(poster.spans)
-        _wait_equal(fresh, records, poster, step)
-        equal_s = time.monotonic()
-        served_s, took_s = cpu_s(serving.pid) - served_s, cpu_s(fresh.pid) - took_s
-        served_s -= (len(poster.spans) - posts) * post_cpu_s
-        wait_until(lambda: not poster.is_alive() or poster.spans[-1][0] >= listens_s, "one more post")
-        if not poster.is_alive():
-            raise AssertionError("posting to the first node failed")
-        poster.stopped = True
-        poster.join(TIMEOUT_S)
-        total = records + len(poster.spans)
-        wait_until(
-            lambda: all(n.records == total for n in made.nodes), "both nodes hold the same number of records"
-        )
-        gossip = fresh.get("/v1/node")["gossip"]
-        memory_mb = rss_mb(fresh.pid)
+        return catch_up(made, records, step)
+
+
+def catch_up(made: Cluster, records: int, step: Step, *options: str) -> Figures:
+    """Add a node with `options` to a cluster whose only node holds `records`, and measure its catch-up."""
+    (serving,) = made.nodes
+    time.sleep(SETTLE_S)
+    poster = Poster(serving.port)
+    begin_s, begin_cpu_s = time.monotonic(), cpu_s(serving.pid)
+    poster.start()
+    time.sleep(BEFORE_S)
+    wait_until(lambda: bool(poster.spans), "the first node takes a post")
+    start_s, posts = time.monotonic(), len(poster.spans)
+    post_cpu_s = (cpu_s(serving.pid) - begin_cpu_s) / posts
+    fresh = made.add(*options)
+    wait_until(lambda: _listens(fresh), "the new node answers")
+    listens_s, served_s, took_s = time.monotonic(), cpu_s(serving.pid), cpu_s(fresh.pid)
+    posts = len(poster.spans)
+    _wait_equal(fresh, records, poster, step)
+    equal_s = time.monotonic()
+    served_s, took_s = cpu_s(serving.pid) - served_s, cpu_s(fresh.pid) - took_s
+    served_s -= (len(poster.spans) - posts) * post_cpu_s
+    wait_until(lambda: not poster.is_alive() or poster.spans[-1][0] >= listens_s, "one more post")
+    if not poster.is_alive():
+        raise AssertionError("posting to the first node failed")
+    poster.stopped = True
+    poster.join(TIMEOUT_S)
+    total = records + len(poster.spans)
+    wait_until(
+        lambda: all(n.records == total for n in made.nodes), "both nodes hold the same number of records"
+    )
+    gossip = fresh.get("/v1/node")["gossip"]
+    memory_mb = rss_mb(fresh.pid)
     before = poster.between(begin_s, start_s)
     # A small store can be copied between two posts.
     during = poster.between(listens_s, equal_s) or poster.between(listens_s, math.inf)[:1]
@@ -149,4 +155,5 @@ def _wait_equal(fresh: NodeProcess, records: int, poster: Poster, step: Step) ->
             return
         if time.monotonic() > give_up_s:
             raise AssertionError(f"the new node holds {held} of {expected} records after {TIMEOUT_S} s")
-        time.sleep(POLL_S)
+        # Each question costs the new node CPU time, so a node that is far from its goal is asked less often.
+        time.sleep(max(POLL_S, min((expected - held) / 1e6, 1.0)))

@@ -39,14 +39,20 @@ def measure_idle(count: int, records: int, seconds: float, step: Step, *, member
         nodes = made.nodes
         _fill(nodes, records, step)
         _sleep(SETTLE_S, "settling", step)
-        pids = [node.pid for node in nodes]
-        start_s, traffic, cpu = time.monotonic(), loopback_traffic(), [cpu_s(pid) for pid in pids]
-        _sleep(seconds, "idle", step)
-        span_s, after = time.monotonic() - start_s, loopback_traffic()
-        percents = [(cpu_s(pid) - used) / span_s * 100 for pid, used in zip(pids, cpu, strict=True)]
-        memory = [rss_mb(pid) for pid in pids]
-        if not all(peer["in_sync"] for node in nodes for peer in node.peers):
-            raise AssertionError("at the end a node reports that it holds other records than a peer")
+        return idle_cost(nodes, seconds, step)
+
+
+def idle_cost(nodes: Sequence[NodeProcess], seconds: float, step: Step) -> Figures:
+    """Measure running nodes for this time. The figures for a link assume a full mesh."""
+    count = len(nodes)
+    pids = [node.pid for node in nodes]
+    start_s, traffic, cpu = time.monotonic(), loopback_traffic(), [cpu_s(pid) for pid in pids]
+    _sleep(seconds, "idle", step)
+    span_s, after = time.monotonic() - start_s, loopback_traffic()
+    percents = [(cpu_s(pid) - used) / span_s * 100 for pid, used in zip(pids, cpu, strict=True)]
+    memory = [rss_mb(pid) for pid in pids]
+    if not all(peer["in_sync"] for node in nodes for peer in node.peers):
+        raise AssertionError("at the end a node reports that it holds other records than a peer")
     beacons = after.datagrams - traffic.datagrams
     beacon_bytes = beacons * (BEACON_BYTES + IP_UDP_HEADER_BYTES)
     links = count * (count - 1) / 2

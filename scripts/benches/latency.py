@@ -45,11 +45,16 @@ class Rig:
 
 def start_dayfly(stack: ExitStack, count: int, *, encrypted: bool = False) -> Rig:
     nodes = stack.enter_context(bench_cluster(*stack.enter_context(key_options(encrypted)))).start(count)
-    subscribers = [_greet(stack, node.port, _UPGRADE, b"\r\n\r\n") for node in nodes]
-    for subscriber in subscribers:
-        subscriber.sendall(_SUBSCRIBE)
-        _read_until(subscriber, b"subscribed")
+    subscribers = [subscribe(stack, node.port) for node in nodes]
     return Rig([n.pid for n in nodes], [_greet(stack, n.port) for n in nodes], subscribers, post_request)
+
+
+def subscribe(stack: ExitStack, port: int) -> socket.socket:
+    """Return a WebSocket on which a node sends its new records."""
+    subscriber = _greet(stack, port, _UPGRADE, b"\r\n\r\n")
+    subscriber.sendall(_SUBSCRIBE)
+    _read_until(subscriber, b"subscribed")
+    return subscriber
 
 
 def start_mesh(stack: ExitStack, count: int) -> Rig:
@@ -90,13 +95,13 @@ def measure_latency(
         step("starting nodes", 0.0)
         rig = start(stack, count)
         for number in range(WARM_UP_POSTS):
-            _post(rig, posts + number, origins)
+            time_post(rig, posts + number, origins)
             time.sleep(interval_s)
         sent, used_s, begin_s = bytes_between(rig.pids), sum(map(exact_cpu_s, rig.pids)), time.monotonic()
         for number in range(posts):
             step("posting", number / posts)
             time.sleep(interval_s * rng.uniform(0.7, 1.3))
-            taken_ms.append(_post(rig, number, origins))
+            taken_ms.append(time_post(rig, number, origins))
         used_s, span_s = sum(map(exact_cpu_s, rig.pids)) - used_s, time.monotonic() - begin_s
         sent = bytes_between(rig.pids) - sent
         step("idle", 1.0)
@@ -117,7 +122,7 @@ def _idle_bytes_per_s(rig: Rig, seconds: float) -> float:
     return (bytes_between(rig.pids) - before) / seconds
 
 
-def _post(rig: Rig, number: int, origins: int) -> float:
+def time_post(rig: Rig, number: int, origins: int) -> float:
     """Post one record. Return after how many milliseconds the last subscriber had it."""
     client = rig.clients[number % origins % len(rig.clients)]
     request, id = rig.request(batch_of("post", number, 1)), b"post-%07d" % number

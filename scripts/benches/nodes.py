@@ -1,5 +1,6 @@
 """Start nodes for measurements, and send requests to them with a client that needs very little CPU time."""
 
+import compileall
 import contextlib
 import hashlib
 import json
@@ -16,7 +17,16 @@ from typing import Self
 
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
 from scripts.benches.machine import cpu_s
-from tests.processes import ROOT, Cluster, NodeProcess, free_port, use_temporary_state_folder, wait_until
+from tests.processes import (
+    ROOT,
+    Cluster,
+    NodeProcess,
+    cluster,
+    free_port,
+    use_temporary_state_folder,
+    wait_until,
+)
+from tests.releases.wheels import unpack
 from validator import sign
 
 # As JSON `{"id", "raw", "signature"}`.
@@ -102,6 +112,17 @@ def bench_cluster(*options: str) -> Generator[BenchCluster, None, None]:
 
 
 @contextlib.contextmanager
+def release_cluster(release: str, *options: str) -> Generator[Cluster, None, None]:
+    """A cluster that runs a wheel of tests/releases/code, or this checkout if `release` is empty."""
+    with tempfile.TemporaryDirectory() as folder, (cluster if release else bench_cluster)(*options) as made:
+        if release:
+            made.code = unpack(Path(folder), release)
+            # Otherwise the first node would spend time and memory on compiling.
+            compileall.compile_dir((made.code / "dayfly").resolve(), quiet=2)
+        yield made
+
+
+@contextlib.contextmanager
 def key_options(encrypted: bool) -> Generator[tuple[str, ...], None, None]:
     """Yield the options for a temporary cluster key, or none."""
     if not encrypted:
@@ -133,6 +154,15 @@ def connect(port: int, source: str = "127.0.0.1") -> socket.socket:
     connection = socket.create_connection(("127.0.0.1", port), TIMEOUT_S, (source, 0))
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection
+
+
+def expect(connection: socket.socket, wanted: bytes) -> None:
+    """Read until `wanted` has arrived."""
+    data = b""
+    while wanted not in data:
+        if not (more := connection.recv(65536)):
+            raise AssertionError(f"the server closed the connection after {data[:300]!r}")
+        data += more
 
 
 class Client:

@@ -5,6 +5,7 @@ from collections.abc import Callable
 import click
 
 from node.inputs.duration import duration_s
+from tests.releases.wheels import HERE as RELEASES
 
 
 def in_seconds(context: click.Context, parameter: click.Parameter, text: str) -> float:
@@ -50,3 +51,13 @@ def keyed(command: Callable[..., None]) -> Callable[..., None]:
 
 def journaled(command: Callable[..., None]) -> Callable[..., None]:
     return click.option("--durable", is_flag=True, help="Measure also with a data directory.")(command)
+
+
+def beside_release(command: Callable[..., None]) -> Callable[..., None]:
+    wheels = click.Choice(sorted(wheel.stem for wheel in RELEASES.glob("code/*.whl")))
+    return click.option(
+        "--release",
+        type=wheels,
+        callback=lambda _context, _parameter, name: name or "",
+        help="Compare with this wheel of tests/releases/code.",
+    )(command)

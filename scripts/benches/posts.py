@@ -78,13 +78,13 @@ def measure_token(posts: int, step: Step) -> Figures:
             for n in (0, 1) if turn % 2 else (1, 0):
                 sent = [request.replace(b"\r\n", headers[n] + b"\r\n", 1) for request in plain]
                 before_s = exact_cpu_s(nodes[n].pid)
-                _post_in_waves(opened[n], sent)
+                post_in_waves(opened[n], sent)
                 used_s[n] += exact_cpu_s(nodes[n].pid) - before_s if turn >= 0 else 0.0
     plain_us, token_us = (s * 1e6 / (turns * TOKEN_TURN_POSTS) for s in used_s)
     return {"plain_cpu_us": plain_us, "token_cpu_us": token_us, "token_to_plain": token_us / plain_us}
 
 
-def _post_in_waves(connections: list[Connection], sent: list[bytes]) -> None:
+def post_in_waves(connections: list[Connection], sent: list[bytes]) -> None:
     for start in range(0, len(sent), len(connections)):
         wave = list(zip(connections, sent[start:], strict=False))
         for connection, request in wave:

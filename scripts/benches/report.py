@@ -6,7 +6,7 @@ A case returns figures, whose names end with their unit.
 import json
 import statistics
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -35,6 +35,19 @@ class Case:
 
     def median(self, figure: str) -> float:
         return statistics.median(r[figure] for r in self.rounds)
+
+
+def in_stages(name: str, stages: Callable[[Step], Iterable[Figures]]) -> Case:
+    """Return a case that prints each stage's figures to stderr at once, so that a late failure loses none."""
+
+    def measure(step: Step) -> Figures:
+        figures: dict[str, float] = {}
+        for stage in stages(step):
+            print(f"{name}:", *(f"{key}={number(value)}" for key, value in stage.items()), file=sys.stderr)
+            figures.update(stage)
+        return figures
+
+    return Case(name, measure)
 
 
 def percentile(values: list[float], percent: float) -> float:

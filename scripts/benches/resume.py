@@ -24,9 +24,12 @@ NEW_PER_S = 10
 DAY_S = 86_400
 
 
-class _Reader:
-    def __init__(self) -> None:
-        self.cursor, self.checkpoint = "all", "new"
+class Reader:
+    """Reads a feed from `since` on, at one node after another, and posts the new records that it reads."""
+
+    def __init__(self, since: str) -> None:
+        self.cursor, self.checkpoint = since, "new"
+        self.posted: list[str] = []
         self.ids: set[str] = set()
         self.repeats = 0
 
@@ -41,27 +44,32 @@ class _Reader:
                     self.ids.add(event["id"])
                 yield event
 
+    def post(self, node: NodeProcess) -> str:
+        self.posted.append(node.post("new")["id"])
+        return self.posted[-1]
 
-def measure_resume(records: int, step: Step) -> Figures:
-    """Read all records, kill the reader's node, and go on at the other. Then kill and restart that one."""
-    reader, posted, figures = _Reader(), list[str](), {}
-
-    def post(node: NodeProcess) -> str:
-        posted.append(node.post("new")["id"])
-        return posted[-1]
-
-    def follow(node: NodeProcess) -> float:
+    def follow(self, node: NodeProcess) -> float:
         """Catch up, and read new records for a while. Return the seconds that catching up took."""
-        events, began_s, times_s = reader.events(node), time.monotonic(), []
+        events, began_s, times_s = self.events(node), time.monotonic(), []
+        next(events)  # The feed must be open before the first post.
         for _ in range(7 * NEW_PER_S):
-            id = post(node)
-            while id not in reader.ids:
+            id = self.post(node)
+            while id not in self.ids:
                 next(events)
             times_s.append(time.monotonic() - began_s)
             time.sleep(1 / NEW_PER_S)
-        if len(reader.ids) != records + len(posted):
-            raise AssertionError(f"the reader has {len(reader.ids)} of {records + len(posted)} records")
         return times_s[0]
+
+
+def measure_resume(records: int, step: Step) -> Figures:
+    """Read all records, kill the reader's node, and go on at the other. Then kill and restart that one."""
+    reader, figures = Reader("all"), {}
+
+    def follow(node: NodeProcess) -> float:
+        taken_s = reader.follow(node)
+        if len(reader.ids) != (expected := records + len(reader.posted)):
+            raise AssertionError(f"the reader has {len(reader.ids)} of {expected} records")
+        return taken_s
 
     with tempfile.TemporaryDirectory() as folder, cluster("--records-max", str(records + 10_000)) as made:
         first, second = made.add(), made.add("--data-dir", folder)
@@ -74,7 +82,7 @@ def measure_resume(records: int, step: Step) -> Figures:
         for name, killed in (("failover", first), ("restart", second)):
             step(name, 0.8)
             for _ in range(NEW_PER_S):
-                post(second)
+                reader.post(second)
             killed.kill()
             if killed is second:
                 second.start()

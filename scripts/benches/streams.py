@@ -9,23 +9,20 @@ Each figure is a median over several records, and every stream must get every re
 
 import socket
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
-from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
 from scripts.benches.machine import exact_cpu_s
-from scripts.benches.nodes import bench_cluster, connect, listening
+from scripts.benches.nodes import connect, expect, listening, release_cluster
 from scripts.benches.report import Case, Figures, Step
 from tests.api.apps.ntfy.original import ntfy_server
 from tests.api.live import handshake
 from tests.api.rawhttp import frame
-from tests.processes import cluster, free_port
-from tests.releases.wheels import unpack
+from tests.processes import free_port
 
 STREAMS_COMPARED = ("cpu_ms", "stall_ms", "one_reader_ms")
 
@@ -79,9 +76,7 @@ Server = Callable[[], AbstractContextManager[tuple[int, int]]]
 
 @contextmanager
 def _node(release: str = "") -> Generator[tuple[int, int]]:
-    with tempfile.TemporaryDirectory() as folder, cluster() if release else bench_cluster() as made:
-        if release:
-            made.code = unpack(Path(folder), release)
+    with release_cluster(release) as made:
         node = made.add(multicast=False).wait_ready()
         yield node.port, node.pid
 
@@ -147,9 +142,9 @@ def _deliver(poster: socket.socket, dialect: Dialect, readers: list[socket.socke
     poster.sendall(request)
     # A process that sleeps on the next socket would make the server pay for waking it at each write.
     for reader in reversed(readers):
-        _expect(reader, TEXT)
+        expect(reader, TEXT)
     took_s = time.perf_counter() - began_s
-    _expect(poster, answer)
+    expect(poster, answer)
     time.sleep(rest_s)
     return took_s
 
@@ -162,7 +157,7 @@ def _longest_wait(
     while time.perf_counter() < end_s:
         waits_s.append(_ask(poster, dialect.post_elsewhere))
     for reader in readers:
-        _expect(reader, TEXT)
+        expect(reader, TEXT)
     time.sleep(REST_S)
     return max(waits_s)
 
@@ -170,13 +165,5 @@ def _longest_wait(
 def _ask(connection: socket.socket, exchange: Exchange) -> float:
     began_s = time.perf_counter()
     connection.sendall(exchange[0])
-    _expect(connection, exchange[1])
+    expect(connection, exchange[1])
     return time.perf_counter() - began_s
-
-
-def _expect(connection: socket.socket, wanted: bytes) -> None:
-    data = b""
-    while wanted not in data:
-        if not (more := connection.recv(65536)):
-            raise AssertionError(f"the server closed the connection after {data[:300]!r}")
-        data += more

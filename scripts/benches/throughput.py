@@ -7,8 +7,10 @@ a time is asked until it holds everything.
 
 import tempfile
 import time
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Iterable, Sequence
 from functools import partial
+from itertools import cycle
 
 from scripts.benches.nodes import Client, Totals, batch_of, bench_cluster, key_options
 from scripts.benches.report import Figures, Step
@@ -40,12 +42,13 @@ def measure_throughput(
         nodes = made.start(0)
         clients = [Client(nodes[0].port) for _ in range(CONNECTIONS)]
         warm = WARM_UP_BATCHES * BATCH_RECORDS
-        _post([batch_of("warm", n, BATCH_RECORDS) for n in range(0, warm, BATCH_RECORDS)], clients, None)
+        post_batches([batch_of("warm", n, BATCH_RECORDS) for n in range(0, warm, BATCH_RECORDS)], clients)
         wait_until(lambda: all(n.records == warm for n in nodes), "every node holds the first batches")
         bodies = [batch_of("load", n, min(batch, records - n)) for n in range(0, records, batch)]
         before = Totals.read(nodes)
         begin_s = time.monotonic()
-        _post(bodies, clients, step)
+        step("posting", 0.5)
+        post_batches(bodies, clients)
         posted_s = time.monotonic() - begin_s
         for node in nodes:
             wait_until(partial(_holds, node, warm + records), "a node holds all", TIMEOUT_S)
@@ -72,16 +75,16 @@ def _holds(node: NodeProcess, count: int) -> bool:
     return node.records == count
 
 
-def _post(bodies: Sequence[bytes], clients: Sequence[Client], step: Step | None) -> None:
-    """Keep one request in flight on each connection."""
-    for i in range(len(bodies) + len(clients)):
-        client = clients[i % len(clients)]
-        if i >= len(clients) and i - len(clients) < len(bodies):
-            check_batch(client, bodies[i - len(clients)])
-        if i < len(bodies):
-            client.send("POST", "/v1/records", bodies[i], "application/x-ndjson")
-        if step is not None:
-            step("posting", i / len(bodies))
+def post_batches(bodies: Iterable[bytes], clients: Sequence[Client]) -> None:
+    """Post the batches, with one request in flight on each connection, and check the answers."""
+    in_flight = deque[tuple[Client, bytes]]()
+    for client, body in zip(cycle(clients), bodies):
+        if len(in_flight) == len(clients):
+            check_batch(*in_flight.popleft())
+        client.send("POST", "/v1/records", body, "application/x-ndjson")
+        in_flight.append((client, body))
+    for client, body in in_flight:
+        check_batch(client, body)
 
 
 def check_batch(client: Client, body: bytes) -> None:

@@ -30,3 +30,10 @@ def summary(ended: "subprocess.CompletedProcess[str]", lines: int) -> dict[str, 
     read: list[dict[str, Any]] = [json.loads(line) for line in ended.stdout.splitlines()]
     assert len(read) == lines
     return read[-1]
+
+
+def medians(ended: "subprocess.CompletedProcess[str]") -> dict[str, dict[str, float]]:
+    """Return the median figures of each case."""
+    assert ended.returncode == 0, ended.stderr
+    lines = map(json.loads, ended.stdout.splitlines())
+    return {line["case"]: line["median"] for line in lines if "median" in line}

@@ -14,10 +14,14 @@ from scripts.benches.posts import WARM_UP_POSTS, load_posts, measure_bare
 from scripts.benches.report import Case, Figures, Step, percentile, run_cases
 from tests.foreign import need
 from tests.processes import cluster
-from tests.scripts.benchmarks import bench, summary
+from tests.scripts.benchmarks import bench, medians, summary
 from validator import sign
 
 NAMESPACE = ["unshare", "--net"] if os.geteuid() == 0 else ["unshare", "--user", "--map-root-user", "--net"]
+needs_namespace = pytest.mark.skipif(
+    shutil.which("unshare") is None or subprocess.run([*NAMESPACE, "true"], check=False).returncode != 0,
+    reason="this machine does not allow a new network namespace",
+)
 
 
 @pytest.mark.heavy
@@ -98,10 +102,17 @@ def test_fanout_tells_what_a_delivery_costs() -> None:
 
 
 @pytest.mark.heavy
-@pytest.mark.skipif(
-    shutil.which("unshare") is None or subprocess.run([*NAMESPACE, "true"], check=False).returncode != 0,
-    reason="this machine does not allow a new network namespace",
-)
+@needs_namespace
+def test_scale_forms_a_cluster_and_kills_a_part() -> None:
+    """The measurement fails unless every survivor gets every record."""
+    figures = medians(bench("scale", "--nodes=5", "--mesh-max=3", "--posts=2", "--json"))["5 nodes"]
+    assert figures["killed"] == 2
+    assert figures["copies_per_node"] >= 1
+    assert figures["idle_bytes_per_s"] > 0
+
+
+@pytest.mark.heavy
+@needs_namespace
 def test_idle_tells_what_a_link_costs() -> None:
     """Two real nodes run in a network namespace. Idle links carry only pings, which are less than a thousand
     bytes per second."""

@@ -12,7 +12,7 @@ from scripts.benches.cli.namespaces import EXIT_NOT_PERMITTED, run_on_hosts
 from scripts.benches.command import measure_commands
 from scripts.benches.fanout import measure_fanout
 from scripts.benches.ntfy import allow_open_files
-from scripts.benches.options import reported, several
+from scripts.benches.options import beside_release, reported, several
 from scripts.benches.report import Case, run_cases
 from scripts.benches.resume import measure_resume, measure_situations
 from scripts.benches.streams import FORMS, STREAMS_COMPARED, stream_cases
@@ -103,7 +103,7 @@ def fanout(counts: tuple[int, ...], records: int, single_records: int, **report:
 @click.option("--form", default="sse", show_default=True, type=click.Choice(list(FORMS)))
 @click.option("--streams", "count", default=1000, show_default=True, type=click.IntRange(1, 10_000))
 @click.option("--records", default=9, show_default=True, type=click.IntRange(1))
-@click.option("--release", default="", help="Compare with this wheel of tests/releases/code.")
+@beside_release
 @click.option("--others", is_flag=True, help="Also measure ntfy, NATS and a bare loop.")
 @reported
 def streams(form: str, count: int, records: int, release: str, others: bool, **report: Any) -> None:

@@ -22,7 +22,8 @@ from scripts.benches.options import in_seconds, journaled, keyed, reported, seve
 from scripts.benches.posts import POSTS_COMPARED, measure_bare, measure_node, measure_token
 from scripts.benches.receipts import measure_receipts
 from scripts.benches.reconcile import RECONCILE_CASES, measure_reconcile
-from scripts.benches.report import Case, run_cases
+from scripts.benches.report import Case, in_stages, run_cases
+from scripts.benches.scale import scale_stages
 from scripts.benches.throughput import BATCH_RECORDS, THROUGHPUT_COMPARED, measure_throughput
 
 bench = click.Group()
@@ -193,3 +194,19 @@ def hub(homes: int, posts: int, **report: Any) -> None:
     from scripts.benches.hub import measure_hub  # needs the packages for tests
 
     run_on_hosts("hub", [Case(f"{homes} homes", partial(measure_hub, homes, posts))], **report)
+
+
+@bench.command()
+@click.option("--nodes", "count", default=100, show_default=True, type=click.IntRange(3, 500))
+@click.option("--mesh-max", default=8, show_default=True, type=click.IntRange(2), help="Of each node.")
+@click.option("--posts", default=30, show_default=True, type=click.IntRange(1))
+@reported
+def scale(count: int, mesh_max: int, posts: int, **report: Any) -> None:
+    """Measure a cluster of many real nodes.
+
+    The figures are the time to form, the idle cost, the latency, and what happens when 30 % of the nodes are
+    killed. The low --mesh-max spares this machine a full mesh of 64 nodes on the way. Each node needs 75 MB
+    of memory. Like `idle`, this needs a network namespace.
+    """
+    enter_namespace()
+    run_cases("scale", [in_stages(f"{count} nodes", partial(scale_stages, count, mesh_max, posts))], **report)

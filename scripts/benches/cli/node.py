@@ -29,7 +29,7 @@ def restart(sizes: tuple[int, ...], **report: Any) -> None:
     """Measure the start of a node whose journal holds this many records of 150 bytes."""
     from scripts.benches.restart import measure_restart  # needs the packages for tests
 
-    cases = [Case(f"{size:,} records", partial(measure_restart, size)) for size in sizes]
+    cases = [Case(f"{size:,} records", partial(measure_restart, size, "")) for size in sizes]
     run_cases("restart", cases, compared=("answers_s", "cpu_s"), **report)
 
 

@@ -1,0 +1,70 @@
+"""Run each part of the bench `day` with few records."""
+
+import json
+import os
+
+import pytest
+
+from scripts.benches.day.nodes import LISTINGS, read_listing
+from scripts.benches.day.records import SHAPES, fill
+from tests.api.nodes import lone_node
+from tests.foreign import need
+from tests.scripts.benchmarks import bench, medians
+
+RELEASE = "59659068"
+
+
+@pytest.mark.parametrize("shape", SHAPES.values(), ids=SHAPES)
+def test_a_record_has_the_stated_size(shape):
+    record = json.loads(shape.line(9_999_999))
+    assert (len(record["id"]), len(record["raw"].encode())) == (27, shape.text_bytes)
+    assert record["raw"].isascii() != shape.has_emoji
+
+
+@pytest.mark.heavy
+def test_a_refused_record_or_a_short_listing_fails_the_measurement():
+    with lone_node("--records-max", "10") as node:
+        with pytest.raises(AssertionError, match="refused"):
+            fill(node.port, SHAPES["150B"], range(11))
+        for listing in LISTINGS:
+            with pytest.raises(AssertionError, match="10 of 11 records"):
+                read_listing(node.port, listing, 11)
+
+
+@pytest.mark.heavy
+def test_memory_counts_a_further_text_where_each_server_keeps_it():
+    need("redis-server", "nats-server")
+    cases = medians(bench("day", "--only=memory", "--shape=10KB", "--records=4000", "--others", "--json"))
+    for name in ("no disk", "Redis"):
+        assert cases[name]["memory_bytes"] == pytest.approx(10_000, rel=0.5)
+    for name in ("dayfly", "dashboard", "Redis", "JetStream"):
+        assert cases[name]["disk_bytes"] == pytest.approx(10_000, rel=0.5)
+    assert cases["no disk"]["disk_bytes"] == 0
+
+
+@pytest.mark.heavy
+def test_cpu_and_restart_are_compared_with_a_release():
+    parts = ("--only=cpu", "--only=restart", "--shape=150B")
+    cases = medians(bench("day", *parts, "--records=300", "--release", RELEASE, "--json"))
+    for what in ("post", "batch", *LISTINGS):
+        assert all(cases["150B"][f"{what}_{end}"] > 0 for end in ("release_us", "below_ratio", "above_ratio"))
+    assert cases["dayfly"]["cpu_s_ratio"] == pytest.approx(cases["dayfly"]["cpu_s"] / cases[RELEASE]["cpu_s"])
+
+
+@pytest.mark.heavy
+@pytest.mark.skipif(os.geteuid() != 0, reason="strace may need root to attach")
+def test_slow_disk_delays_the_reads_of_a_listing():
+    need("strace")
+    figures = medians(bench("day", "--only=slow-disk", "--shape=10KB", "--records=1000", "--json"))["10KB"]
+    assert figures["slow_reads"] > 100
+    assert figures["listing_s"] > 1
+    assert figures["links_dropped"] == figures["notices"] == 0
+
+
+@pytest.mark.heavy
+@pytest.mark.timeout(300)
+def test_large_prints_each_stage_for_two_sizes():
+    ended = bench("day", "--only=large", "--records=2000", "--json", timeout_s=280)
+    assert list(medians(ended)) == ["dayfly, 200", "dayfly, 2,000"]
+    stages = [line.split(": ")[1].split("=")[0] for line in ended.stderr.splitlines()]
+    assert stages == ["fill_s", "catch_up_s", "failover_s", "restart_s"] * 2
