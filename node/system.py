@@ -143,6 +143,35 @@ def confines_programs() -> bool:
     return sys.platform != "win32"
 
 
+# --- memory ---------------------------------------------------------------------------------------------
+
+
+def physical_memory_bytes() -> int | None:
+    """Return the size of the machine's memory, or None if the system does not tell it."""
+    if sys.platform == "win32":
+        import ctypes
+
+        # MEMORYSTATUSEX has 64 bytes. It begins with its own length, and has the total at offset 8.
+        status = (ctypes.c_uint64 * 8)(64)
+        return int(status[1]) if ctypes.windll.kernel32.GlobalMemoryStatusEx(status) else None
+    else:
+        with suppress(OSError, ValueError):
+            if (pages := os.sysconf("SC_PHYS_PAGES")) > 0:
+                return pages * os.sysconf("SC_PAGE_SIZE")
+        return None
+
+
+def memory_rlimits() -> list[int]:
+    """Return the limits of `ulimit -d` and `ulimit -v` that are set, in bytes."""
+    if sys.platform == "win32":
+        return []
+    else:
+        import resource
+
+        limits = (resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_DATA, resource.RLIMIT_AS))
+        return [limit for limit in limits if limit != resource.RLIM_INFINITY]
+
+
 # --- the terminal ---------------------------------------------------------------------------------------
 
 # In Windows PowerShell, `curl` is an alias of another command.

@@ -25,10 +25,11 @@ from cluster.status import LinksView, PeerView
 from cluster.tokens.access import anonymous_prefixes
 from node.core import Core
 from node.process.loop_lag import LagView
+from node.process.memory import memory_limit, memory_shortage
 from node.replication.waiting import AWAITED_RECORDS_MAX
 from node.schema.files import FilesView, TargetView
 from node.schema.media import MediaView
-from node.schema.node import AccessView, JournalView
+from node.schema.node import AccessView, JournalView, MemoryShortage
 from node.settings.exposure import exposed_endpoints
 from node.version import VERSION
 from validator import (
@@ -126,6 +127,7 @@ class NodeView(msgspec.Struct, frozen=True):
     default_prefix: str = ""
     member: str = ""
     down_after_s: float | None = None
+    memory_shortage: MemoryShortage | None = None
 
 
 class ReducedAccessView(msgspec.Struct, frozen=True):
@@ -361,6 +363,7 @@ def _node_view(
         gossip=status.totals,
         member=machines.own_id if machines.own else "",
         down_after_s=node.config.down_after_s,
+        memory_shortage=memory_shortage(node.config, memory_limit()),
         loop_lag=node.lag.view(),
         clients=statistics,
         feeds=feeds.statistics,

@@ -26,6 +26,14 @@ class AccessView(msgspec.Struct, frozen=True):
     unencrypted: list[str] = []
 
 
+class MemoryShortage(msgspec.Struct, frozen=True):
+    """A warning that a full store would need more memory than the node had at its start. `found` has the two
+    sizes and `fix` the advice, both as texts for people."""
+
+    found: str
+    fix: str
+
+
 @dataclass(frozen=True, slots=True)
 class JournalView:
     """The state of the journal, the file in which a node saves its records.

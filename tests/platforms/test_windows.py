@@ -13,6 +13,7 @@ from typing import NamedTuple
 import pytest
 from websockets.sync.client import connect
 
+from node.system import physical_memory_bytes
 from tests.certificates import make_certificate
 from tests.clips import clip
 from tests.doctor import PATIENT_DOCTOR
@@ -89,6 +90,11 @@ def test_the_nodes_find_each_other_and_encrypt_their_link(pair):
     assert keys == pair.linux.get("/v1/node")["link_keys"]
     assert keys["key"]
     assert keys["on_key"] == 1
+
+
+def test_windows_tells_the_size_of_its_memory(wine):
+    told = wine.python("-c", "from node.system import physical_memory_bytes as size; print(size())")
+    assert int(told.stdout) == pytest.approx(physical_memory_bytes(), rel=0.01)
 
 
 def test_records_go_both_ways(wine, pair):

@@ -156,6 +156,8 @@ def findings(facts: Facts) -> Iterator[Finding]:
         if facts.certificate is not None:
             yield from certificate_findings(facts.certificate, facts.addresses, node.wall_ms)
         yield _store(node)
+        if shortage := node.memory_shortage:
+            yield Finding("memory", "warning", shortage.found, shortage.fix)
         yield _journal(node)
         if node.files is not None:
             yield from _files(node.files)

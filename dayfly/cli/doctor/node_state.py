@@ -9,7 +9,7 @@ import msgspec
 from node.process.loop_lag import LagView
 from node.schema.files import FilesView, TargetView
 from node.schema.media import MediaView
-from node.schema.node import AccessView, JournalView, UpstreamStatistics
+from node.schema.node import AccessView, JournalView, MemoryShortage, UpstreamStatistics
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -47,6 +47,7 @@ class NodeState(msgspec.Struct, frozen=True):
     isolated: bool = False
     member: str = ""
     down_after_s: float | None = None
+    memory_shortage: MemoryShortage | None = None
     # Release 0.1.0 has neither files nor videos.
     files: FilesView | None = None
     targets: list[TargetView] = []

@@ -12,13 +12,17 @@ import trio
 
 from dayfly.cli.running.control import Control
 from dayfly.cli.running.listeners import StartError, start_listeners
+from eventbus.log import Logger
 from node.apps.alerts.notify.driver import finish
 from node.data.open_journal import close_journal, open_journal
 from node.node import Node, system_clock
+from node.process.memory import memory_limit, memory_shortage
 from node.process.terminal import first_error
 from node.settings.config import Config
 from storage import JournalStore, StoreUnusable
 from validator import Validator
+
+_log = Logger("dayfly.node")
 
 # For HTTP and the links. We promise a stop within 5 s; Docker and others kill after 10 s.
 NODE_STOP_S = 4.0
@@ -55,6 +59,9 @@ def first_message(error: BaseException) -> str:
 
 async def serve(config: Config, host: Host, validators: Sequence[Validator] = ()) -> None:
     """Run a node until the host stops it. Raises StartError or KeyFileError, possibly in a group."""
+    # This warning cannot wait for the greeting, because the memory may run out while the journal loads.
+    if shortage := memory_shortage(config, memory_limit()):
+        _log.warning(f"{shortage.found}; {shortage.fix}")
     store = None
     if config.data_dir is not None:
         store = await _open_journal(config, config.data_dir, host.stopping)

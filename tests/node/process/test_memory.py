@@ -1,0 +1,79 @@
+"""A node warns if its limits cannot fit its memory."""
+
+import re
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from node.process.memory import MIB, MemoryLimit, cgroup_limits, memory_shortage
+from node.system import physical_memory_bytes
+from tests.dayfly.commands import dayfly
+from tests.foreign import need
+from tests.system.durable import durable_node, fill_journal, running
+
+DEFAULTS = {"records_max": 1_000_000, "bytes_max": 512 * MIB, "record_memory": 64 * MIB, "data_dir": "data"}
+
+
+@pytest.mark.parametrize(
+    ("settings", "mib", "fix"),
+    [
+        ({}, 512, None),
+        ({}, 256, "--records-max (now 1000000)"),
+        ({"records_max": 300_000}, 256, None),
+        ({"bytes_max": 100_000 * MIB}, 512, None),
+        ({"record_memory": 512 * MIB}, 512, "--record-memory (now 512MiB)"),
+        ({"record_memory": 100_000 * MIB}, 2048, None),
+        ({"data_dir": None}, 1024, "set --data-dir"),
+        ({"data_dir": None}, 2048, None),
+        ({"data_dir": None, "records_max": 100}, 256, None),
+    ],
+)
+def test_only_limits_that_cannot_fit_get_a_warning(settings, mib, fix):
+    shortage = memory_shortage(SimpleNamespace(**DEFAULTS | settings), MemoryLimit(mib * MIB, "its machine"))
+    if fix is None:
+        assert shortage is None
+    else:
+        assert shortage.found.endswith(f"its machine has {mib} MiB")
+        assert fix in shortage.fix
+
+
+@pytest.mark.parametrize(
+    ("cgroup", "files", "limits"),
+    [
+        pytest.param("0::/", {"memory.max": 5}, [5], id="container"),
+        pytest.param("0::/a/b:c", {"a/memory.max": 5, "a/b:c/memory.max": 7}, [7, 5], id="unit in a slice"),
+        pytest.param("0::/a", {"a/memory.max": "max", "b/memory.max": 5}, [], id="no limit"),
+        pytest.param("5:cpu:/\n4:memory:/docker/f0\n0::/", {"memory/memory.limit_in_bytes": 5}, [5], id="v1"),
+        pytest.param("junk", {"memory.max": ""}, [], id="junk"),
+    ],
+)
+def test_the_limits_of_a_cgroup_and_its_ancestors_count(tmp_path, cgroup, files, limits):
+    assert list(cgroup_limits(tmp_path)) == []
+    texts = {"proc/self/cgroup": cgroup} | {f"sys/fs/cgroup/{name}": text for name, text in files.items()}
+    for name, text in texts.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    assert list(cgroup_limits(tmp_path)) == limits
+
+
+def test_the_memory_of_the_machine_is_the_kernels_total():
+    total_kib = int(re.search(r"MemTotal: +(\d+)", Path("/proc/meminfo").read_text())[1])
+    # An LXC container sees only its own share in /proc.
+    assert physical_memory_bytes() >= total_kib * 1024
+
+
+def test_a_node_warns_before_it_loads_its_journal_and_in_doctor(tmp_path):
+    """A node that is killed while it loads never gets to its greeting."""
+    need("prlimit")
+    fill_journal(tmp_path, 10)
+    node = durable_node(tmp_path, "--records-max", "10000000")
+    node.prefix = ("prlimit", f"--data={900 * MIB}")
+    with running(node):
+        node.wait_logged("node up")
+        lines = dayfly("doctor", "--node", node.url, "--multicast", "off").lines
+        (finding,) = [line for line in lines if line["check"] == "memory"]
+        assert finding["level"] == "warning"
+        assert finding["found"].endswith("its process (ulimit) has 900 MiB")
+        log = node.log.read_text()
+        assert log.index(f"{finding['found']}; {finding['fix']}") < log.index("reading the journal")
