@@ -15,7 +15,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 from pkgutil import resolve_name
-from textwrap import fill
+from textwrap import dedent, fill
 
 import click
 
@@ -79,7 +79,7 @@ def python_api() -> Iterator[str]:
     yield (
         "These are the names in `dayfly`.\n"
         "[Python client](../client.md) has examples. `help(dayfly.Client.post)` explains each argument and\n"
-        "exception of a method, and `help(dayfly.Receipt)` each field of a class."
+        "exception of a method."
     )
     public = {name: getattr(dayfly, name) for name in dayfly.__all__}
     for name in sorted(public, key=lambda name: (name != "Client", not name.endswith("Client"), name)):
@@ -106,6 +106,7 @@ def describe(cls: type) -> Iterator[str]:
     fields = [f"`{name}`" for name in fields if not name.startswith("_")]
     if fields:
         yield fill(f"Fields: {', '.join(fields)}.", WIDTH)
+    yield field_table(node)
     for base in cls.__bases__:
         if base.__name__ in dayfly.__all__ or issubclass(base, Exception):
             yield f"It is a subclass of `{base.__name__}`."
@@ -127,6 +128,20 @@ def describe(cls: type) -> Iterator[str]:
         yield fill(f"It has `aclose`, and these methods of `Client`: {', '.join(names)}.", WIDTH)
     else:
         yield "\n".join(list_item(node.name, method) for method in methods)
+
+
+def field_table(node: ast.ClassDef) -> str:
+    """Return the section `Attributes:` of a class's docstring as a table, or "" if there is none."""
+    _, _, rest = (ast.get_docstring(node) or "").partition("\nAttributes:\n")
+    if not rest:
+        return ""
+    section = dedent(rest.split("\n\n")[0])
+    rows = ["| field | meaning |", "|---|---|"]
+    for entry in re.split(r"\n(?=\S)", section):  # An indented line continues its entry.
+        names, meaning = " ".join(entry.split()).split(": ", 1)
+        quoted = ", ".join(f"`{name}`" for name in names.split(", "))
+        rows.append(f"| {quoted} | {meaning} |")
+    return "\n".join(rows)
 
 
 def list_item(class_name: str, method: Function) -> str:
