@@ -11,6 +11,7 @@ from cluster.membership.suspicions import Suspicions
 from node.apps.alerts import spare_file
 from node.apps.alerts.checks import origins
 from node.apps.alerts.notify import backlog, current_states, settling
+from node.apps.alerts.notify.jobs import Job
 from node.apps.alerts.notify.last_sent import LastSentEntries
 from node.apps.alerts.notify.notification_log import NotificationLog, Ticket
 from node.apps.alerts.notify.open_alerts import OpenAlerts
@@ -133,6 +134,13 @@ BUGS = (
         "a failure whose sender has died never gets its end",
         instead(LastSentEntries, "begin", lambda *arguments: None),
         story(last_word.test_trouble_whose_sender_dies_before_the_answer_gets_its_end),
+        "wrong last word",
+    ),
+    Bug(
+        "a request overtakes the disk",
+        "a failure whose sender loses power at once never gets its end",
+        instead(Job, "needs_save", False),
+        story(last_word.test_an_alert_whose_sender_loses_power_as_the_request_leaves_gets_its_end),
         "wrong last word",
     ),
     Bug(

@@ -63,6 +63,8 @@ class NotifyHost(CheckHost):
         state = ClusterState(engine.contacts(now), engine.reached(), engine.ready, engine.machines.is_roaming)
         jobs, probe = self.forwarder.tick(state, now)
         for sender, job in jobs:
+            if job.needs_save:
+                self.save()
             self._receiver.request(self, sender.rule.name, job, partial(self._done, sender, job))
         if probe:
             self.feed(probe)

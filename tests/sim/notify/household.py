@@ -148,8 +148,6 @@ class HouseholdRun(LastWordRun):
 
     def _note_message(self, host):
         super()._note_message(host)
-        if host.paused:  # It froze during the request, and may lose power before it has saved its `maybe`.
-            self._knowers[-1].discard(host.machine)
         self._note_what_is_known()
         for record in self.receiver.got["phone"][-1].records:
             self._copies[record.id] += 1

@@ -168,6 +168,17 @@ def test_trouble_whose_sender_dies_before_the_answer_gets_its_end():
     assert house.phone() == ["weekly failed\nexit 1", "weekly reports again"], "wrong last word"
 
 
+def test_an_alert_whose_sender_loses_power_as_the_request_leaves_gets_its_end():
+    house, nas = house_with("weekly", offsets_ms=(0,))
+    house.report(nas, "weekly", "exit 1")
+    assert house.world.run_until(lambda: nas.sender().is_busy, 1, every_s=0.001)
+    (nas,) = house.blackout(DAY_S)
+    house.run(3)
+    house.report(nas, "weekly")
+    house.run(30)
+    assert house.phone() == ["weekly failed\nexit 1", "weekly reports again"], "wrong last word"
+
+
 def test_trouble_that_has_expired_unsent_is_not_made_up_during_a_pause():
     house, nas = house_with("weekly", offsets_ms=(0,))
     house.receiver.is_unreachable = True

@@ -22,6 +22,8 @@ _log = Logger("dayfly.node")
 
 # A stopping node waits so long for its open requests, or the next sender would repeat them.
 FINISH_S = 1.0
+# A request waits at most so long for the disk. An alarm matters more than the note that it was sent.
+SAVE_S = 2.0
 
 
 def url_error(url: str) -> str:
@@ -63,6 +65,9 @@ async def run_forwarder(
 
     async def carry_out(sender: RuleSender, job: Job) -> None:
         rule = sender.rule
+        if job.needs_save and not forwarder.context.store.trouble:
+            with trio.move_on_after(SAVE_S):
+                await cluster.registry.wait_until_saved()
         failure = await _send(forwarder.context, rule, job.message, job.connect_s, clock().wall_ms)
         # A program would take the name alone for the record, so a webhook's record goes on waiting.
         if failure is not None and failure.final and not rule.is_webhook:

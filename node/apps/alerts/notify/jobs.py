@@ -43,6 +43,11 @@ class Job(NamedTuple):
     category: str = ""
     test: str = ""
 
+    @property
+    def needs_save(self) -> bool:
+        """Whether the driver must save the registry first, which notes the open request (`last_sent`)."""
+        return any(item.change for item in self.items)
+
 
 def for_person(
     backlog: Backlog,
