@@ -95,6 +95,19 @@ def test_a_message_whose_answers_come_too_late_lets_others_go_first_and_is_repea
     assert host.view().waiting == 0
 
 
+def test_after_a_long_hang_a_message_is_repeated_every_ten_minutes(monkeypatch):
+    monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 2.0)
+    cluster = NotifyCluster((0,), ttl_s=7_200)
+    cluster.receiver.loses_answers = True
+    cluster.post(cluster.first[0])
+    cluster.run(2_400)
+    *_, before_s, last_s = cluster.receiver.tries["phone"]
+    assert 600 <= last_s - before_s <= 620
+    cluster.receiver.loses_answers = False
+    cluster.run(600)
+    assert cluster.first[0].view().waiting == 0
+
+
 def test_one_lost_answer_after_many_refusals_causes_no_long_pause(monkeypatch):
     monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 1.0)
     cluster = NotifyCluster((0,))

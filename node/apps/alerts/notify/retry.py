@@ -24,7 +24,8 @@ from node.delivery.failure import Failure
 
 # The first pause and the longest in seconds, and the factor from one to the next.
 BACKOFF: Final = (1.0, 60.0, 2.0)
-UNANSWERED_BACKOFF: Final = (60.0, 1_800.0, 2.0)
+# The longest pause allows 144 repeats a day. Twice as many would use up the 250 messages that ntfy.sh takes.
+UNANSWERED_BACKOFF: Final = (60.0, 600.0, 2.0)
 RETRY_AFTER_S_MAX: Final = 6 * 3_600.0
 
 _ERROR_CHARS_MAX: Final = 300
