@@ -21,7 +21,7 @@ from cluster.protocol.engine_io import Now
 from node.apps.alerts.checks import origins
 from node.apps.alerts.checks.checks import Checks
 from node.apps.alerts.members import notices
-from node.apps.alerts.notify.current_states import StateChange, change_in, is_about_health
+from node.apps.alerts.notify.current_states import State, StateChange, change_in, is_about_health
 from node.apps.alerts.notify.message import DEFAULT_PRIORITY, priority_in
 from node.apps.alerts.notify.notification_log import KEY_BYTES, Delivered
 from node.apps.alerts.notify.rate_limit import CATEGORIES, OTHERS, NoticeCategories, category_for
@@ -96,6 +96,9 @@ class Item(NamedTuple):
     def name(self) -> str:
         return self.series.name if self.series else self.record.id
 
+    def says(self, *states: State) -> bool:
+        return self.change is not None and self.change.state in states
+
 
 class _LateItem(NamedTuple):
     until_s: float
@@ -150,11 +153,7 @@ class Backlog:
             return
         if item.change is not None and item.change.name in self.corrections:
             self.discard(self.corrections[item.change.name])
-        is_late = now.wall_ms - record.time_stamp > LATE_MS
-        if item.change is not None and not is_late:
-            # It must not overtake a late notice of its name, which would then be outdated and never sent.
-            is_late = any(late.item.series == item.series for late in self._late)
-        self._add(item, now, is_late=is_late)
+        self._add(item, now, is_late=now.wall_ms - record.time_stamp > LATE_MS)
 
     def apply_confirmation(self, id: str, now: Now) -> None:
         """Let an alert wait again if the hidden record with this id confirms it."""
@@ -255,8 +254,8 @@ class Backlog:
         items.sort(key=lambda item: item.rank)
         return [item for item in items if self._keep_or_drop(item, now.wall_ms)]
 
-    def late_keys(self) -> set[bytes]:
-        return {late.item.key for late in self._late}
+    def late_notices(self) -> list[Item]:
+        return [late.item for late in self._late if late.item.change]
 
     def queue_length(self, category: str) -> int:
         """Return the length of a category's queue, which may include items that no longer wait."""

@@ -24,10 +24,6 @@ LATE_S: Final = 8.0
 _NAMES_MAX: Final = 40
 
 
-def says_down(item: Item) -> bool:
-    return item.change is not None and item.change.state == "down"
-
-
 class CutOff:
     """The sender's view of the notices that wait for one rule."""
 
@@ -50,7 +46,7 @@ class CutOff:
             item
             for category in (MACHINES, REPEATS)
             for item in backlog.all_of(category, now)
-            if says_down(item) and item.name in missing and not backlog.is_deprioritized(item)
+            if item.says("down") and item.name in missing and not backlog.is_deprioritized(item)
         ]
         newly_missing = len({item.name for item in items}) + self._awaited(items, now)
         return items if newly_missing > len(self._group()) else []

@@ -14,7 +14,7 @@ Invariants:
 4. People get a recovery only if they may have heard of the alert.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from hashlib import sha256
 from typing import Final
 
@@ -152,47 +152,40 @@ class OpenAlerts:
 
     # --- sending ----------------------------------------------------------------------------------------
 
-    def drop_needless_corrections(self, due: Sequence[Item], now: Now) -> None:
-        """Remove the corrections that are no longer right.
-
-        A summary can have all of them. A webhook gets one of `due`, and is spared a pass for each request.
-        """
-        if self._rule.is_webhook and not any(self._is_needless(item, now) for item in due):
+    def drop_needless(self, due: Sequence[Item], last_delivered_ms: int, now: Now) -> None:
+        """Check again what the next request can have: for a webhook one of `due`, and else any item."""
+        if self._rule.is_webhook and not any(self._is_needless(item, last_delivered_ms, now) for item in due):
             return
-        needless = [item for item in self._backlog.corrections.values() if self._is_needless(item, now)]
-        for item in needless:
-            self._backlog.discard(item)
-
-    def _is_needless(self, item: Item, now: Now) -> bool:
-        if not item.is_correction:
-            return False
-        current = self._states.current_state(item.name, now.wall_ms)
-        return item.change != (item.name, current.state) or not self._needs_message(item.name, current, now)
-
-    def drop_told_notices(self, last_delivered_ms: int, now: Now) -> None:
-        """Remove the notices that another node has sent or overtaken, although no `Delivered` says so here.
-
-        A full store may have no room for `Delivered` entries. An entry of `last_sent` that is clearly newer
-        than the last `Delivered` then shows that another node has sent a message about its name.
-        """
-        for item in self._backlog.notices(now):
-            sent_ms = self._last_sent.version(item.name)
-            is_newer = max(item.time_stamp, last_delivered_ms + LATE_MS) <= sent_ms <= now.wall_ms
-            if is_newer and self._last_sent.heard(item.name) != "maybe":
+        for item in list(self._backlog):
+            if item.change and self._is_needless(item, last_delivered_ms, now):
                 self._backlog.discard(item)
 
-    def review(self, now: Now, *, is_roaming: bool) -> tuple[list[Item], list[Item]]:
+    def _is_needless(self, item: Item, last_delivered_ms: int, now: Now) -> bool:
+        """Return whether a correction is no longer right, or another node has sent or overtaken a notice."""
+        name = item.name
+        if item.is_correction:
+            current = self._states.current_state(name, now.wall_ms)
+            return item.change != (name, current.state) or not self._needs_message(name, current, now)
+        # A webhook is to get every record, and can tell a repeat by its id.
+        if self._rule.is_webhook or not self._context.health.is_full:
+            return False
+        # A full store may lack `Delivered` entries. An entry of `last_sent` that is clearly newer than the
+        # last `Delivered` then shows that another node has sent a message about this name.
+        sent_ms = self._last_sent.version(name)
+        is_newer = max(item.time_stamp, last_delivered_ms + LATE_MS) <= sent_ms <= now.wall_ms
+        return is_newer and self._last_sent.heard(name) != "maybe"
+
+    def review(self, held: Container[bytes], now: Now, *, is_roaming: bool) -> tuple[list[Item], list[Item]]:
         """Return the notices that people are never to get, and the recoveries that cannot go yet.
 
         They never get that a machine is down which has run all along, nor a recovery from an alert of which
-        they cannot have heard. If that alert waits, its recovery must not overtake it.
+        they cannot have heard. A recovery whose key is `held` is judged later.
         """
         if self._rule.is_webhook:
             return [], []
         untrue: list[Item] = []
         early: list[Item] = []
         alerts: dict[str, Item] = {}  # the last one so far of each name
-        late = self._backlog.late_keys()
         place_of = self._backlog.place_of
         for item in self._backlog.notices(now):
             alert = alerts.get(item.name)
@@ -200,9 +193,7 @@ class OpenAlerts:
                 untrue.append(item)
             elif item.change != (item.name, "up"):
                 alerts[item.name] = item
-            elif alert is not None and alert.key in late:
-                early.append(item)
-            elif item.key in late or not self._is_unheard_recovery(item, now):
+            elif item.key in held or not self._is_unheard_recovery(item, now):
                 continue
             elif is_roaming:  # The nodes at home may have told of the alert.
                 early.append(item)

@@ -12,7 +12,6 @@ from typing import Final
 from cluster.membership.candidates import BACKOFF_S_MAX
 from cluster.protocol.engine_io import Now
 from cluster.registry.machines import Machines
-from node.apps.alerts.notify.backlog import Backlog
 from node.delivery.failure import Failure
 
 RELINK_S_MAX: Final = BACKOFF_S_MAX + 5.0
@@ -44,13 +43,8 @@ class Relinking:
     def is_unconnected(self, now: Now) -> bool:
         return now.s < self._unconnected_s + _UNCONNECTED_S_MAX
 
-    def names_in_doubt(self, backlog: Backlog, now: Now) -> set[str]:
-        """Return the checks and machines that have an alarm in the backlog which a link may disprove.
-
-        All items of such a name must wait, or the end of an alarm would overtake it.
-        """
+    def holds_alarms(self, now: Now) -> bool:
+        """Return whether "late" and "down" must wait, because a link may yet disprove them."""
         if not self.is_unconnected(now) and now.s >= self._reconnected_s + RELINK_S_MAX:
-            return set()
-        if not any(each.value.down_after_ms and not each.is_present for each in self._machines.others()):
-            return set()
-        return {item.name for item in backlog if item.change and item.change.state in ("late", "down")}
+            return False
+        return any(each.value.down_after_ms and not each.is_present for each in self._machines.others())

@@ -16,7 +16,7 @@ from node.apps.alerts.notify import jobs
 from node.apps.alerts.notify.backlog import LATE_WAIT_S, Backlog, Item
 from node.apps.alerts.notify.context import ClusterState, NodeContext
 from node.apps.alerts.notify.current_states import CurrentStates, is_about_health
-from node.apps.alerts.notify.cut_off import CutOff, says_down
+from node.apps.alerts.notify.cut_off import CutOff
 from node.apps.alerts.notify.daily_limit import DailyCount, DailyLimit
 from node.apps.alerts.notify.delivery_tests import DeliveryTests
 from node.apps.alerts.notify.election import Election
@@ -172,15 +172,14 @@ class RuleSender:
 
         # What?
         waiting = len(self.backlog)
-        # A webhook is to get every record, and can tell a repeat by its id.
-        if self._context.health.is_full and not self.rule.is_webhook:
-            self._open_alerts.drop_told_notices(self._retry.last_success_ms, now)
-        untrue, early = self._open_alerts.review(now, is_roaming=now.s < self._home_s + LATE_WAIT_S)
+        is_roaming = now.s < self._home_s + LATE_WAIT_S
+        held = self._held(now, is_roaming=is_roaming, has_turn=has_turn)
+        untrue, early = self._open_alerts.review(held, now, is_roaming=is_roaming)
         for delivered, newest_ms in jobs.delivered_without_request(untrue, self._context.node_id):
             self._log.append(delivered, now, outlives_ms=newest_ms)
-        held = self._held(early, now, has_turn=has_turn)
+        held |= {item.key: Reason.AWAY if is_roaming else Reason.LATE_RECORD for item in early}
         free = self._within_limits(self.backlog.heads(now, held), now)
-        self._open_alerts.drop_needless_corrections(free, now)
+        self._open_alerts.drop_needless(free, self._retry.last_success_ms, now)
         if len(self.backlog) < waiting:
             return self._decide(cluster, now, is_caught_up=is_caught_up, may_beat=may_beat)
         # If the first item is held, the next may be one that is repeated only rarely. That delays no probe.
@@ -190,15 +189,19 @@ class RuleSender:
             return jobs.for_probe()
         return held[due[0].key]
 
-    def _held(self, early: list[Item], now: Now, *, has_turn: bool) -> dict[bytes, Reason]:
+    def _held(self, now: Now, *, is_roaming: bool, has_turn: bool) -> dict[bytes, Reason]:
         """Return why each item must wait while the others go, by its key. The last reason counts."""
         backlog = self.backlog
-        is_roaming = now.s < self._home_s + LATE_WAIT_S
-        held = {item.key: Reason.AWAY if is_roaming else Reason.LATE_RECORD for item in early}
+        held = {item.key: Reason.LATE_RECORD for item in backlog.late_notices()}
         if not self.rule.is_webhook and self._cut_off.gathers(now):
-            held |= {item.key: Reason.GATHERING for item in backlog if says_down(item)}
-        if in_doubt := self._relinking.names_in_doubt(backlog, now):
-            held |= {item.key: Reason.RELINKING for item in backlog if item.name in in_doubt}
+            held |= {item.key: Reason.GATHERING for item in backlog if item.says("down")}
+        if self._relinking.holds_alarms(now):
+            held |= {item.key: Reason.RELINKING for item in backlog if item.says("late", "down")}
+        if held:  # No notice overtakes one of these of the same name, which would then never be sent.
+            by_name: dict[str, Reason] = {}
+            for item in backlog.notices(now):
+                if reason := held.get(item.key, by_name.get(item.name)):
+                    held[item.key] = by_name[item.name] = reason
         if is_roaming:
             held |= {item.key: Reason.AWAY for item in backlog if item.is_alarm}
         if not has_turn:
@@ -259,7 +262,7 @@ class RuleSender:
         message_of = self._open_alerts.message_of
         if self.rule.is_webhook:
             return jobs.for_webhook(self.backlog, due, message_of, connect_s, now)
-        folded = self._cut_off.items(now) if says_down(due[0]) else []
+        folded = self._cut_off.items(now) if due[0].says("down") else []
         if len({item.name for item in folded}) > 1:
             return Job(self._cut_off.message(folded), connect_s, folded, due[0].category)
         category = due[0].category
@@ -407,10 +410,6 @@ class RuleSender:
         match entry:
             case Ticket() if is_from_the_future(max(entry.issued, entry.failed_at), now.wall_ms):
                 self.has_skipped = True
-            case Delivered() if is_from_the_future(entry.at, now.wall_ms):
-                self.has_skipped = True
-                self._open_alerts.apply_delivered(entry, time_stamp, now)
-                self.backlog.apply_delivered(entry, time_stamp, now)
             case TestRequest() if is_from_the_future(time_stamp, now.wall_ms):
                 pass
             case Ticket():
@@ -423,6 +422,9 @@ class RuleSender:
             case Delivered():
                 self._open_alerts.apply_delivered(entry, time_stamp, now)
                 self.backlog.apply_delivered(entry, time_stamp, now)
+                if is_from_the_future(entry.at, now.wall_ms):
+                    self.has_skipped = True
+                    return
                 if entry.node != self._context.node_id:
                     self._relinking.reset()
                 self._election.apply_delivered(entry)
