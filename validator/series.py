@@ -73,10 +73,12 @@ def is_readable(record: Record, prefixes: tuple[str, ...]) -> bool:
     """
     if not record.id.startswith(prefixes):
         return False
-    if not record.label:
-        return True
-    name = name_of(record)
-    return name.startswith(prefixes) or record.id.startswith(f"{name}~")
+    return not record.label or covers_name(prefixes, record.id, name_of(record))
+
+
+def covers_name(prefixes: tuple[str, ...], id: str, name: str) -> bool:
+    """Return `is_readable` for a record of this name, whose id has one of the prefixes."""
+    return name.startswith(prefixes) or id.startswith(f"{name}~")
 
 
 def has_series(record: Record) -> bool:

@@ -37,7 +37,7 @@ from api.feeds.watches import Watch
 from eventbus import Event, PeerDown, PeerUp, RecordExpired, RecordSuperseded
 from node.core import Core
 from validator import Record
-from validator.series import ending_of, is_readable
+from validator.series import covers_name, ending_of, is_readable, name_in, name_of
 
 # About 1 ms of encoding before other tasks run.
 CHUNK_RECORDS = 250
@@ -65,7 +65,12 @@ SOURCES_MAX = 4096
 # A floor from this time on has 13 digits. The blank for a shorter one could occur in a record by chance.
 SHARED_FLOOR_MS_MIN = 10**12
 
-Notice = ExpiredEvent | SupersededEvent | PeerEvent
+
+class Notice(NamedTuple):
+    """An event that the store does not hold, and the name of the record that has gone."""
+
+    event: ExpiredEvent | SupersededEvent | PeerEvent
+    name: str = ""
 
 
 # An id prefix, or several of which one must match.
@@ -254,7 +259,7 @@ class ChunkCache:
         for seq, record in arrived:
             if record is None or not record.id.startswith(prefix) or seq in skips:
                 continue
-            if position.readable and not is_readable(record, position.readable):
+            if position.readable and not may_read(node, record, position.readable):
                 continue
             time_stamp = record.time_stamp
             if time_stamp < floor_ms and not 0 < floor_until < seq:
@@ -281,7 +286,7 @@ class ChunkCache:
             cursor = f"{node.boot}.{seq}.{time}"
             if lost:
                 events.append(SkippedEvent(lost, cursor))
-            events += [replace(n, cursor=cursor) for n in notices if _is_wanted(n, prefix, position)]
+            events += [replace(n.event, cursor=cursor) for n in notices if _is_wanted(n, prefix, position)]
         if 0 < floor_until <= seq:
             floor_ms = floor_until = 0
         quiet_until = quiet_until if seq < quiet_until else 0
@@ -433,20 +438,35 @@ class Feed:
                 self._position = replace(at, seq=max(seq, at.seq), notice=max(notice, at.notice))
 
 
+def may_read(node: Core, record: Record, readable: tuple[str, ...]) -> bool:
+    """Like `is_readable`, but judge a tombstone by the name of the retracted value, if the node knows it."""
+    if not is_readable(record, readable):
+        return False
+    note = node.retracted_series(record.id) if record.is_tombstone else None
+    return note is None or covers_name(readable, record.id, name_in(record.id, note.series))
+
+
 def _notice(event: Event) -> Notice | None:
     # `ChunkCache._make` fills in the cursor.
     if isinstance(event, PeerUp):
-        return PeerEvent(event.peer, event.name, "up", "")
+        return Notice(PeerEvent(event.peer, event.name, "up", ""))
     if isinstance(event, PeerDown):
-        return PeerEvent(event.peer, event.name, "down", "", event.reason)
+        return Notice(PeerEvent(event.peer, event.name, "down", "", event.reason))
     if isinstance(event, RecordExpired):
         record = event.record
-        return ExpiredEvent(record.id, record.digest.hex(), record.time_stamp, "")
+        return Notice(ExpiredEvent(record.id, record.digest.hex(), record.time_stamp, ""), name_of(record))
     if isinstance(event, RecordSuperseded):
-        digest, loser = event.winner.digest.hex(), event.loser.digest.hex()
-        return SupersededEvent(event.winner.id, digest, loser, "")
+        winner, loser = event.winner, event.loser
+        superseded = SupersededEvent(winner.id, winner.digest.hex(), loser.digest.hex(), "")
+        # Only a client that may read the loser has a copy to delete. The winner comes as a record.
+        return Notice(superseded, name_of(loser))
     return None
 
 
 def _is_wanted(notice: Notice, prefix: Prefix, position: FeedPosition) -> bool:
-    return not position.hides_peers if isinstance(notice, PeerEvent) else notice.id.startswith(prefix)
+    event = notice.event
+    if isinstance(event, PeerEvent):
+        return not position.hides_peers
+    if position.readable and not covers_name(position.readable, event.id, notice.name):
+        return False
+    return event.id.startswith(prefix)

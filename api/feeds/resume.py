@@ -16,12 +16,11 @@ from api.access.grant import ALL
 from api.feeds.checkpoint import Checkpoint, Span, Survey, read_checkpoint
 from api.feeds.cursor import Position, make_cursor
 from api.feeds.encodings import FeedEvent, ResetEvent, RetractedEvent, record_event
-from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES, ChunkCache, Feed, ReplayStep
+from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES, ChunkCache, Feed, ReplayStep, may_read
 from node.admission import is_reserved
 from node.core import Core
 from node.data.saved_secret import saved_secret
 from validator import Record, key_bound
-from validator.series import is_readable
 
 CHECKPOINT_EVERY_S: Final = 2.0
 
@@ -177,7 +176,7 @@ class Replay:
 
     def _is_wanted(self, record: Record) -> bool:
         is_selected = record.id.startswith(self.prefixes) and record.time_stamp >= self.start.floor_ms
-        return is_selected and is_readable(record, self.readable) and not is_reserved(record)
+        return is_selected and may_read(self.node, record, self.readable) and not is_reserved(record)
 
     def _event(self, record: Record, cursor: str, source: str) -> FeedEvent:
         if record.is_tombstone:

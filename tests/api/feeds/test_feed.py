@@ -27,7 +27,8 @@ from api.feeds.feed import (
 from api.feeds.hub import Feeds
 from api.websockets.json_socket import NAME_CHARS_MAX
 from cluster.protocol.messages import WireRecord
-from eventbus import PeerUp, RecordExpired
+from eventbus import PeerUp, RecordExpired, RecordSuperseded
+from node.admission import PostedRecord
 from node.node import Node
 from tests.api.live import make_node, post
 from validator import ID_BYTES_MAX, RAW_BYTES_MAX
@@ -144,6 +145,22 @@ async def test_a_slow_client_learns_how_many_notices_it_missed() -> None:
     cursor = make_cursor(node.boot, 1, 0)
     assert told[0] == b'{"event":"skipped","notices":1,"cursor":"%b"}' % cursor.encode()
     assert len(told) == 1 + NOTICES_MAX
+
+
+async def test_a_prefix_that_matches_a_random_id_shows_no_event_about_a_value_of_another_name() -> None:
+    node = make_node()
+    chunks = ChunkCache(node)
+    feed = Feed(chunks, Position(), "hosts/a", NdjsonEncoding(), readable=("hosts/a",))
+    for id, series in (("hosts/a1", "alfa"), ("hosts/a2", "zeta")):
+        (posted,) = node.submit_many([PostedRecord("x", id, None, {"series": series})])
+        chunks.notices.add([RecordExpired(posted.record), RecordSuperseded(posted.record, posted.record)])
+        node.admission.store_tombstone(posted.record, node.wall_ms())
+    events = [json.loads(line) for line in feed.next_chunk().data.splitlines()]
+    assert [(event["event"], event["id"]) for event in events] == [
+        ("retracted", "hosts/a1"),
+        ("expired", "hosts/a1"),
+        ("superseded", "hosts/a1"),
+    ]
 
 
 @given(st.lists(st.integers(0, 9)), st.integers(1, 5), st.integers(1, 4))
