@@ -7,6 +7,7 @@ from node.apps.alerts.application import AlertsApplication
 from node.apps.files.application import FilesApplication
 from node.apps.files.files import files_mode
 from node.apps.media.videos import Videos
+from node.apps.values.topic_rows import Topics
 from node.apps.values.values import Values
 from node.core import Core, data_dir_of
 from node.process.clock import system_clock
@@ -32,7 +33,8 @@ class Node(Core):
         keeps_files = files_mode(config, blob_store) != "off"
         super().__init__(config, clock, store, validators, keeps_files=keeps_files)
 
-        self.series = self.add(Values(self.store, self.bus, self.admission, self.wall_ms))
+        self.series = self.add(Values(self.store, self.bus, self.admission, self.wall_ms, config.ttl_ms))
+        self.topics = self.add(Topics(self, self.series))
 
         alerts = self.add(AlertsApplication(self, self.series)).alerts
         self.checks = alerts.checks

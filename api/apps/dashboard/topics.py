@@ -1,27 +1,22 @@
 """`GET /v1/topics`: what the dashboard's list has in each topic, so that a page need not load it to count."""
 
-from collections.abc import Sequence
-from itertools import islice, product
+from itertools import islice
 from typing import Final
 
 import msgspec
 import trio
-from cachetools import LRUCache
 from quart import Blueprint, Response
 
-from api.access.grant import Need, Prefixes, current_grant, needs
+from api.access.grant import Need, current_grant, needs
 from api.http.reply import json_response
 from api.openapi.declare import JSON, ResponseDoc, operation
 from api.routes.selection import PIECE_RECORDS, covering_names
-from eventbus import Event, RecordExpired, RecordRetracted, RecordStored, RecordSuperseded
-from node.apps.values.topic_rows import TopicRows
+from node.apps.time_slices import TimeSlices
+from node.apps.values.topic_rows import LATEST_MAX, TopicRows
 from node.node import Node
 
 TOPICS_MAX: Final = 200
-KEYS_MAX: Final = 100  # mirrored in api/apps/dashboard/static/topics.js
-
-# For how many different sets of readable prefixes the rows are kept.
-RIGHTS_MAX: Final = 16
+KEYS_MAX: Final = LATEST_MAX  # mirrored in api/apps/dashboard/static/topics.js
 
 _HEADERS: Final = {"content-type": JSON, "cache-control": "no-store"}
 
@@ -50,12 +45,6 @@ class TopicsView(msgspec.Struct):
 def make_blueprint(node: Node) -> Blueprint:
     routes = Blueprint("topics", __name__)
     lock = trio.Lock()  # many open pages delay other tasks no more than one
-    by_rights = LRUCache[Prefixes, TopicRows](RIGHTS_MAX)
-
-    def on_events(events: Sequence[Event]) -> None:
-        if ids := [_removed_id(event) for event in events if type(event) is not RecordStored]:
-            for rows, id in product(by_rights.values(), ids):
-                rows.removed(id)
 
     @routes.get("/v1/topics")
     @needs(Need.READ)
@@ -63,29 +52,22 @@ def make_blueprint(node: Node) -> Blueprint:
     async def list_topics() -> Response:
         """Count the records that you may read, by topic, as the dashboard lists them."""
         allowed = current_grant().require_narrowed([""])
-        if not by_rights:  # a node that nobody asks needs no listener
-            node.bus.listen(on_events, "topics")
-        rows = by_rights.setdefault(allowed, TopicRows(node, node.series, allowed, covering_names(allowed)))
+        rows = node.topics.rows_for(allowed, covering_names(allowed))
         more = True
         while more:
             async with lock:
                 more = rows.read_piece(PIECE_RECORDS)
+                slices = TimeSlices()
+                for _ in rows.settle():
+                    await slices.checkpoint()
         return json_response(_view(rows), _HEADERS)
 
     return routes
 
 
-def _removed_id(event: Event) -> str:
-    match event:
-        case RecordExpired(record) | RecordSuperseded(record) | RecordRetracted(record):
-            return record.id
-    return ""
-
-
 def _view(rows: TopicRows) -> TopicsView:
     topics = []
     for prefix in sorted(islice(reversed(rows.topics), TOPICS_MAX)):
-        records = rows.topics[prefix].values()
-        keys = [f"{r.time_stamp:012x}{r.digest[:4].hex()}" for r in islice(reversed(records), KEYS_MAX)]
-        topics.append(TopicView(prefix, len(records), sorted(keys)))
-    return TopicsView(topics, len(rows.topics) > TOPICS_MAX, len(rows.keys), rows.next_expiry())
+        topic = rows.topics[prefix]
+        topics.append(TopicView(prefix, len(topic.rows), topic.latest_keys()))
+    return TopicsView(topics, len(rows.topics) > TOPICS_MAX, rows.count, rows.next_expiry())

@@ -86,7 +86,7 @@ def newest_file(node: Node, name: str) -> File:
         return visible_file(node, name)
     file = node.files.get(visible_value(node, name).id)
     if file is None:  # a text under the same name must not hide a file
-        file = next(filter(None, (node.files.get(value.id) for value in node.series.history(name))), None)
+        file = next(filter(None, map(node.files.get, node.series.file_ids(name))), None)
     if file is None:
         raise Problem("not-found", "no value of this name is a file; read it at /v1/series")
     return file

@@ -48,7 +48,7 @@ def is_video(node: Node, id: str) -> bool:
 
     This runs before the request has a grant or a context, so it cannot use `newest_file`.
     """
-    versions = (node.files.get(value.id) for value in node.series.history(id))
+    versions = map(node.files.get, node.series.file_ids(id))
     files = [node.files.get(id), next(filter(None, versions), None)]
     return all(file.manifest.type.startswith("video/") for file in files if file is not None)
 

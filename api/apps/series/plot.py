@@ -13,11 +13,9 @@ from api.openapi.declare import JSON, ResponseDoc, operation
 from api.routes.records import ID
 from node.apps.values.number import number_in
 from node.node import Node
-from validator.series import Rank, rank_of
 
 POINTS_MAX: Final = 120
 VALUES_MAX: Final = 100_000  # more than a day of one value a second
-_PIECE_VALUES: Final = 500
 
 
 class PointView(msgspec.Struct, frozen=True, order=True):
@@ -65,11 +63,7 @@ def make_blueprint(node: Node) -> Blueprint:
 async def _plot(node: Node, name: str) -> PlotView:
     spans = Spans()
     unit: str | None = None
-    before: Rank | None = None
-    for _ in range(VALUES_MAX // _PIECE_VALUES):
-        piece = node.series.history(name, before, _PIECE_VALUES)
-        if not piece:
-            break
+    for piece in node.series.history_slices(name, count_max=VALUES_MAX):
         for record in piece:
             number = number_in(record.raw)
             if number is None:
@@ -79,7 +73,6 @@ async def _plot(node: Node, name: str) -> PlotView:
                 unit = its_unit
             if its_unit == unit:
                 spans.add(PointView(record.time_stamp, value, value))
-        before = rank_of(piece[-1])
         await trio.lowlevel.checkpoint()
     return PlotView(spans.points(), unit or "")
 

@@ -23,6 +23,7 @@ from api.routes.catching_up import require_ready, require_ready_if_preferred
 from api.routes.listing import PAGE_BYTES_MAX, PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.records import record_response
 from node.admission import PostedRecord
+from node.apps.time_slices import TimeSlices
 from node.names.new_id import new_value_id
 from node.node import Node
 from node.replication.waiting import Waiter
@@ -85,7 +86,7 @@ async def answer_value(node: Node, name: str) -> Response:
     before = _parse_rank(query.get("before"))
     if not is_on(query, "history"):
         return record_response(node, visible_value(node, name))
-    values = node.series.history(name, before, limit + 1)
+    values = await _history_page(node, name, before, limit)
     if not values and before is None:
         visible_value(node, name)  # says why
     views, more = page_of((record_view(node, value) for value in values), limit)
@@ -94,6 +95,21 @@ async def answer_value(node: Node, name: str) -> Response:
     page = HistoryView(views, more, f"{time_ms}-{digest.hex()}" if more else "")
     headers = {**FRESH, "etag": f'"{tag}"'}
     return not_modified(headers) or json_response(page, headers)
+
+
+async def _history_page(node: Node, name: str, before: Rank | None, limit: int) -> list[Record]:
+    """Return the values that `page_of` may take, and one more if there is one."""
+    values: list[Record] = []
+    chars = 0
+    slices = TimeSlices()
+    for records in node.series.history_slices(name, before, limit + 1):
+        for record in records:
+            values.append(record)
+            if chars >= PAGE_BYTES_MAX:
+                return values
+            chars += len(record.raw)
+        await slices.checkpoint()
+    return values
 
 
 def page_limit(query: Query) -> int:
@@ -120,8 +136,12 @@ async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int,
     check_name(name)
     current_grant().require_retract(name)
     await require_ready(node)  # or values that have not arrived yet would stay
-    # The oldest goes first, so that no old value becomes the newest.
-    value_ids = [value.id for value in reversed(node.series.history(name))]
+    value_ids: list[str] = []
+    slices = TimeSlices()
+    for values in node.series.history_slices(name):
+        value_ids += [value.id for value in values]
+        await slices.checkpoint()
+    value_ids.reverse()  # The oldest goes first, so that no old value becomes the newest.
     plan_ids = node.plans.scheduler.tracker.records.ids(name)
     has_plan = node.plans.get(name) is not None
     status = 200
@@ -177,7 +197,9 @@ async def _retract_records(
 async def _retract_all(node: Node, ids: list[str], *, own: bool = False) -> list[Record]:
     """Retract these ids, and return the tombstones. Raises Problem."""
     tombstones = list[Record]()
+    slices = TimeSlices()
     for count, id in enumerate(ids):
+        await slices.checkpoint()
         if count > 0 and count % SLICE_LINES == 0:
             await node.wait_for_peers()
             await trio.lowlevel.checkpoint()

@@ -24,10 +24,11 @@ from node.admission import is_reserved
 from node.admission.file_conflicts import as_version
 from node.apps.files.copies import Content, Copies
 from node.apps.files.replica_map import ReplicaMap
+from node.apps.reading import if_readable
 from node.schema.file_error import FileError
 from node.schema.files import CopyView, FilesView
 from node.settings.config import Config
-from storage import Store, durability_of
+from storage import Store, StoreReader, durability_of
 from storage.files import BlobStore
 from storage.files.blob import used_bytes
 from storage.journal.grace import CLEAN_AFTER_S
@@ -134,7 +135,7 @@ class Files:
 
     def get(self, id: str) -> File | None:
         """Return the live file with this id, or None. Starts or stops tracking it as needed."""
-        record = self._store.get(id, self._wall_ms())
+        record = if_readable(self._store.get, id, self._wall_ms())
         old, content = self._followed.get(id, (None, None))
         if old is not None and record is not None and old.record.key == record.key:
             return old
@@ -357,7 +358,7 @@ class Files:
 
     def _learn(self, id: str) -> None:
         self.get(id)
-        if (record := self._store.get(id, self._wall_ms())) is not None:
+        if (record := if_readable(self._store.get, id, self._wall_ms())) is not None:
             for observer, part in self._observers:
                 with self.guard.catching(part):
                     observer.on_record(record)
@@ -377,15 +378,17 @@ class Files:
                     self._new_ids_wakeup.notify()
 
     async def _scan(self) -> None:
-        self._left_out, after = False, b""
+        self._left_out = False
         for id in list(self._followed):
             self.get(id)
-        while self._store.statistics().extended and (page := self._store.page(after, self._wall_ms(), 500)):
-            for record in page:
+        candidates = StoreReader(self._store).candidates
+        seq = 0
+        while self._store.statistics().extended and (arrived := candidates(seq, self._wall_ms(), 500)):
+            for _, record in arrived:
                 if type(record) is not Record and _matters(record):
                     with self.guard.catching("files"):  # One record must not keep all files from loading.
                         self._learn(record.id)
-            after = page[-1].key
+            seq = arrived[-1][0]
             await trio.lowlevel.checkpoint()
 
     async def _expire(self) -> None:

@@ -7,9 +7,9 @@ from typing import NamedTuple
 import trio
 
 from node.apps.files.folders import Snapshot, StoredIndex, Versions
+from node.apps.time_slices import TimeSlices
 from node.apps.values.values import Values
 from validator import Record
-from validator.series import rank_of
 
 # After this many ids, names or versions, other tasks get a turn.
 _TURN_LOOKUPS = 500
@@ -28,10 +28,12 @@ async def take_snapshot(lookups: Lookups, indexes: Iterable[StoredIndex]) -> Sna
     """Return what the node holds of these indexes. Records that come or go meanwhile may be missed."""
     snapshot = Snapshot()
     steps = count(1)
+    slices = TimeSlices()
     for stored in indexes:
         for _ in _fill(snapshot, lookups, stored):
             if next(steps) % _TURN_LOOKUPS == 0:
                 await trio.lowlevel.checkpoint()
+            await slices.checkpoint()
     return snapshot
 
 
@@ -56,15 +58,8 @@ def _fill(snapshot: Snapshot, lookups: Lookups, stored: StoredIndex) -> Iterator
 
 
 def _add_versions(snapshot: Snapshot, lookups: Lookups, name: str) -> Iterator[None]:
-    page = lookups.values.history(name, count_max=_TURN_LOOKUPS)
-    if not page:
-        return
-    versions = Versions(lookups.values.newest(name), page[0].time_stamp)
-    snapshot.versions[name] = versions
-    while True:
-        for version in page:
-            versions.add(version, lookups.ends_at(version))
-            yield
-        if len(page) < _TURN_LOOKUPS:
-            return
-        page = lookups.values.history(name, rank_of(page[-1]), _TURN_LOOKUPS)
+    for version in chain.from_iterable(lookups.values.history_slices(name)):
+        if name not in snapshot.versions:
+            snapshot.versions[name] = Versions(lookups.values.newest(name), version.time_stamp)
+        snapshot.versions[name].add(version, lookups.ends_at(version))
+        yield

@@ -21,6 +21,7 @@ from node.apps.media.driver import JOB_POLL_S, JobDriver
 from node.apps.media.job_index import Claim, Encoded, GaveUp, Job, JobIndex
 from node.apps.media.jobs import CLAIM_GRACE_S, JOB_TRIES_MAX, JobStatus
 from node.apps.media.worker import JOB_FREE_BYTES, Worker
+from node.apps.reading import if_readable
 from node.core import Core
 from node.schema.file_error import FileError
 from node.schema.media import MediaView, QualityView, TryView, VideoView, play_path, video_path
@@ -74,7 +75,7 @@ class Videos(Application, AdmissionHooks):
         self._config, self._cluster, self._clock = config, cluster, clock
         self._opened, self._has_versions = uploads.opened, uploads.has_versions
         self._is_off = config.validator == "ed25519"
-        self._job_index = JobIndex(lambda id: store.get(id, clock().wall_ms), config.ttl_ms)
+        self._job_index = JobIndex(lambda id: if_readable(store.get, id, clock().wall_ms), config.ttl_ms)
         self.worker = Worker(config, self._job_index, admission, uploads, clock, self._ended)
         durability = durability_of(store)
         self.worker.misses_records = durability is not None and durability.report.left_out > 0

@@ -2,31 +2,39 @@
 
 It follows the bus, so it holds nothing that the store does not. A record whose id is the name also counts as
 a value; the store finds that one, so plain records cost the index nothing.
+
+Only the newest record of each name is kept here. Older ones are read from the store, so a method that returns
+records may raise `StoreUnreadable` unless it says that it needs no disk.
 """
 
-from bisect import bisect_left
-from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import islice, takewhile
 from typing import Protocol
 
-from eventbus import Event, EventBus, RecordExpired, RecordStored, RecordSuperseded
+from eventbus import Event, EventBus, RecordExpired, RecordLost, RecordStored, RecordSuperseded
 from node.admission import Admission, is_hidden
 from node.admission.hooks import AdmissionHooks
 from node.application import Application
+from node.apps.reading import if_readable
+from node.apps.values.history import FILE, NOTICE, PLANNED, Entry, History
 from node.apps.values.number import number_in
 from node.names.sorted_names import SortedNames
-from storage import Store, candidates_of
+from storage import Store, StoreReader
+from storage.sums import TIME_BYTES
 from validator import Record
-from validator.series import Rank, ending_of, has_series, is_notice, is_planned, name_of, rank_of
+from validator.series import Rank, ending_of, has_series, is_notice, name_of, rank_of
 
 __all__ = ["Values", "name_of", "rank_of"]
 
 _LOAD_RECORDS = 10_000
 
-# The records of each name, with the lowest rank first. No list is empty.
-_Members = dict[str, list[Record]]
+# Entries that are read or checked before other tasks get a turn.
+SLICE_VALUES = 500
+
+# By name. No history is empty.
+_Members = dict[str, History]
 
 
 class ValueHooks(Protocol):
@@ -47,10 +55,15 @@ class Values(Application, AdmissionHooks):
         bus: EventBus,
         admission: Admission,
         wall_ms: Callable[[], int],
+        ttl_ms: int,
     ) -> None:
         self._hooks: list[ValueHooks] = []
         self._store = store
+        self._reader = StoreReader(store)
         self._wall_ms = wall_ms
+        self._ttl_ms = ttl_ms
+        self._has_lost = False  # whether a record was lost since `_pruning` began
+        self._pruning: Iterator[int] = iter(())
         self._values: _Members = {}
         self._deletes: _Members = {}  # records with `ends: delete`
         self._names = SortedNames()  # the keys of `_values`
@@ -64,8 +77,9 @@ class Values(Application, AdmissionHooks):
         value = self.last_value(name)
         delete = self._last(self._deletes, name)
         if value is not None and is_notice(value) and self._takes_values(name):
-            values = filter(self._lives, reversed(self._values.get(name, ())))
-            value = next((each for each in values if not is_notice(each)), None)
+            value = next(
+                self._read(seq for _, _, seq, flags in self._entries(name) if not flags & NOTICE), None
+            )
         if value is not None and delete is not None and rank_of(delete) > rank_of(value):
             return None
         return value
@@ -84,29 +98,67 @@ class Values(Application, AdmissionHooks):
         return max(filter(None, lasts), key=rank_of, default=None)
 
     def newest_messages(self, name: str) -> list[Record]:
-        """Return the messages of plans that no other value follows, with the latest time stamp first."""
-        found = takewhile(is_planned, reversed(self._values.get(name, ())))
-        return sorted(filter(self._lives, found), key=lambda record: -record.time_stamp)
+        """Return the messages of plans that no other value follows, the latest first. Needs no disk."""
+        seqs: list[int] = []
+        for _, _, seq, flags in self._entries(name):
+            if not flags & PLANNED:
+                break
+            seqs.append(seq)
+        return sorted(self._read(seqs), key=lambda record: -record.time_stamp)
 
     def last_indexed(self, name: str) -> Record | None:
-        """Return the newest value with `series`, without asking the store. It may have just expired."""
-        values = self._values.get(name)
-        return values[-1] if values else None
+        """Return the newest value with `series`, or None if it cannot be read. It may have just expired."""
+        history = self._values.get(name)
+        if history is None:
+            return None
+        return history.last or if_readable(self._last, self._values, name)
 
     def newest_ms(self, name: str) -> int:
         """Return the time in the highest rank of a value or a delete; 0 if there is neither."""
-        lasts = self.last_value(name), self._last(self._deletes, name)
-        return max((rank_of(record)[0] for record in lasts if record), default=0)
+        plain = if_readable(self.plain, name)
+        newest_ms = 0 if plain is None else rank_of(plain)[0]
+        for history in (self._values.get(name), self._deletes.get(name)):
+            if history is not None:
+                newest_ms = max(newest_ms, self._last_ms(history))
+        return newest_ms
 
     def history(self, name: str, before: Rank | None = None, count_max: int | None = None) -> list[Record]:
-        """Return the values that rank below `before`, newest first, also those before a delete."""
-        values = self._values.get(name, [])
-        plain = self.plain(name)
-        end = len(values) if before is None else bisect_left(values, before, key=rank_of)
-        found: Iterator[Record] = filter(self._lives, map(values.__getitem__, reversed(range(end))))
-        if plain and (before is None or rank_of(plain) < before):
-            found = iter(merge(found, (plain,), key=rank_of, reverse=True))
-        return list(islice(found, count_max))
+        """Return all of `history_slices` at once. Nothing else runs meanwhile."""
+        return [record for records in self.history_slices(name, before, count_max) for record in records]
+
+    def history_slices(
+        self, name: str, before: Rank | None = None, count_max: int | None = None
+    ) -> Iterator[list[Record]]:
+        """Yield the values that rank below `before`, newest first, also those before a delete.
+
+        Each slice is one short read, and may be empty. The store may change between two slices.
+        """
+        left = sys.maxsize if count_max is None else count_max
+        while left > 0:
+            entries = list(islice(self._entries(name, before), min(left, SLICE_VALUES)))
+            seqs = [seq for _, _, seq, _ in entries]
+            found = self._reader.by_seqs(seqs, self._wall_ms()) if seqs else []
+            is_last = len(found) == len(entries) < min(left, SLICE_VALUES)
+            lowest = (0, b"") if is_last else entries[len(found) - 1][:2]
+            records = [record for record in found if record is not None]
+            plain = self.plain(name)
+            if plain and lowest <= rank_of(plain) and (before is None or rank_of(plain) < before):
+                records = sorted([*records, plain], key=rank_of, reverse=True)
+            yield records[:left]
+            if is_last:
+                return
+            before = lowest
+            left -= len(records)
+
+    def notices(self, name: str, among: int) -> Iterator[Record]:
+        """Yield the notices among so many of the newest values, newest first. Needs no disk."""
+        seqs = (seq for _, _, seq, flags in islice(self._entries(name), among) if flags & NOTICE)
+        return filter(is_notice, self._with_plain(name, self._read(seqs)))
+
+    def file_ids(self, name: str) -> Iterator[str]:
+        """Yield the ids of the values that may be files, newest first. Needs no disk."""
+        seqs = (seq for _, _, seq, flags in self._entries(name) if flags & FILE)
+        return (record.id for record in self._with_plain(name, self._read(seqs)))
 
     def count(self, name: str) -> int:
         """Return the number of values. Expired ones count until the sweep removes them."""
@@ -145,66 +197,108 @@ class Values(Application, AdmissionHooks):
             return None
         return record
 
+    def _with_plain(self, name: str, records: Iterator[Record]) -> Iterable[Record]:
+        plain = if_readable(self.plain, name)
+        return records if plain is None else merge(records, (plain,), key=rank_of, reverse=True)
+
+    def _entries(self, name: str, before: Rank | None = None) -> Iterable[Entry]:
+        history = self._values.get(name)
+        return () if history is None else history.entries(before)
+
+    def _read(self, seqs: Iterable[int]) -> Iterator[Record]:
+        """Yield the living records with these sequence numbers. Each is read only when it is needed."""
+        for seq in seqs:
+            yield from filter(None, self._reader.by_seqs((seq,), self._wall_ms()))
+
     def _lives(self, record: Record) -> bool:
-        return self._store.by_digest(record.digest, self._wall_ms()) is not None
+        return record.ends_at(self._ttl_ms) > self._wall_ms() and self._store.has(record.digest)
 
     def _last(self, members: _Members, name: str) -> Record | None:
         """Return the living record of this name with the highest rank."""
-        # `ClockWatch` drops records from the future without an event.
-        while (records := members.get(name)) and not self._store.has(records[-1].digest):
-            self._discard(records[-1])
-        return next(filter(self._lives, reversed(records or ())), None)
+        history = members.get(name)
+        if history is None:
+            return None
+        if history.last is not None and self._lives(history.last):
+            return history.last
+        for entry in list(takewhile(self._is_gone, history.entries())):
+            self._remove(members, name, entry[:2])
+        record = next(self._read(seq for _, _, seq, _ in history.entries()), None)
+        if record is not None:
+            history.keep(record)
+        return record
+
+    def _last_ms(self, history: History) -> int:
+        """Return the time in the rank of `_last`, or 0. It reads no disk, so that posts do not need one."""
+        if history.last is not None and self._lives(history.last):
+            return rank_of(history.last)[0]
+        for time_ms, _, seq, _ in history.entries():
+            key = self._reader.key_of(seq)
+            if key is not None and int.from_bytes(key[:TIME_BYTES]) + self._ttl_ms > self._wall_ms():
+                return time_ms
+        return 0
+
+    def _is_gone(self, entry: Entry) -> bool:
+        _, _, seq, _ = entry
+        return self._reader.key_of(seq) is None
 
     def _load(self) -> None:
-        candidates = candidates_of(self._store)
+        numeric = set[str]()
         seq = 0
         # Asking for time 0 also yields the expired records that the sweep has not removed. The index needs
         # them, because a clock that is set back revives them.
-        while arrived := candidates(seq, 0, _LOAD_RECORDS, kinds=("series",)):
-            for _, record in arrived:
+        while arrived := self._reader.candidates(seq, 0, _LOAD_RECORDS, kinds=("series",)):
+            for seq, record in arrived:
                 members = self._members_for(record)
-                if members is not None:
-                    members.setdefault(name_of(record), []).append(record)
-            seq = arrived[-1][0]
-        for records in (*self._values.values(), *self._deletes.values()):
-            records.sort(key=rank_of)
+                if members is None:
+                    continue
+                name = name_of(record)
+                if name not in members:
+                    members[name] = History()
+                members[name].add(seq, record)
+                if members is self._values and name not in numeric and number_in(record.raw):
+                    numeric.add(name)
         self._names = SortedNames(self._values)
-        self._numeric = SortedNames(
-            name for name, values in self._values.items() if any(number_in(value.raw) for value in values)
-        )
+        self._numeric = SortedNames(numeric)
 
     def _on_events(self, events: Sequence[Event]) -> None:
-        expired: list[Record] = []
         for event in events:
             if type(event) is RecordStored:
                 if event.record.label:
-                    self._add(event.record)
+                    self._add(event.seq, event.record)
             elif type(event) is RecordExpired:
                 if event.record.label:
-                    expired.append(event.record)
+                    self._discard(event.record)
             elif type(event) is RecordSuperseded:
                 self._discard(event.loser)
-        if expired:
-            self._expire(expired)
+            elif type(event) is RecordLost:
+                self._has_lost = True
 
-    def _expire(self, records: list[Record]) -> None:
-        """Cut the oldest values of a name off in one go, because each `del` moves the rest of the list."""
-        cuts = Counter[str]()
-        others: list[Record] = []
-        for record in records:
-            if self._members_for(record) is None:
-                continue
-            name = name_of(record)
-            values = self._values.get(name, ())
-            cut = cuts[name]
-            if cut < len(values) - 1 and values[cut].key == record.key:
-                cuts[name] += 1
-            else:
-                others.append(record)
-        for name, cut in cuts.items():
-            del self._values[name][:cut]
-        for record in others:
-            self._discard(record)
+    def on_dropped(self, id: str) -> None:
+        self._has_lost = True
+
+    def on_sweep(self) -> None:
+        """Go on looking for the entries of records that have left without an event that has their name."""
+        checked = 0
+        for count in self._pruning:
+            checked += count
+            if checked >= SLICE_VALUES:
+                return
+        if self._has_lost:
+            self._has_lost = False
+            self._pruning = self._prune()
+
+    def _prune(self) -> Iterator[int]:
+        """Check all entries in slices, and yield the size of each. The index may change in between."""
+        for members in (self._values, self._deletes):
+            for name in list(members):
+                before = None
+                while name in members and (
+                    entries := list(islice(members[name].entries(before), SLICE_VALUES))
+                ):
+                    for entry in filter(self._is_gone, entries):
+                        self._remove(members, name, entry[:2])
+                    before = entries[-1][:2]
+                    yield len(entries)
 
     def _members_for(self, record: Record) -> _Members | None:
         """Return the table in which a record is indexed, or None if it is in neither."""
@@ -215,7 +309,7 @@ class Values(Application, AdmissionHooks):
             return None
         return self._deletes if ending == "delete" else self._values
 
-    def _add(self, record: Record) -> None:
+    def _add(self, seq: int, record: Record) -> None:
         members = self._members_for(record)
         # A later record of the same frame may have replaced it already.
         if members is None or not self._store.has(record.digest):
@@ -223,19 +317,11 @@ class Values(Application, AdmissionHooks):
         name = name_of(record)
         if members is self._values and name not in self._numeric and number_in(record.raw):
             self._numeric.add(name)
-        records = members.get(name)
-        if records is None:
-            members[name] = [record]
+        if name not in members:
+            members[name] = History()
             if members is self._values:
                 self._names.add(name)
-            return
-        rank = rank_of(record)
-        if rank > rank_of(records[-1]):
-            records.append(record)
-            return
-        at = bisect_left(records, rank, key=rank_of)
-        if records[at].key != record.key:
-            records.insert(at, record)
+        members[name].add(seq, record)
 
     def add_hooks(self, hooks: ValueHooks) -> None:
         self._hooks.append(hooks)
@@ -248,16 +334,15 @@ class Values(Application, AdmissionHooks):
 
     def _discard(self, record: Record) -> None:
         members = self._members_for(record)
-        if members is None:
+        if members is not None:
+            self._remove(members, name_of(record), rank_of(record))
+
+    def _remove(self, members: _Members, name: str, rank: Rank) -> None:
+        history = members.get(name)
+        if history is None:
             return
-        name = name_of(record)
-        records = members.get(name)
-        if records is None:
-            return
-        at = 0 if records[0] is record else bisect_left(records, rank_of(record), key=rank_of)
-        if at < len(records) and records[at].key == record.key:
-            del records[at]
-        if not records:
+        history.discard(rank)
+        if not history:
             del members[name]
             if members is self._values:
                 self._names.discard(name)

@@ -33,6 +33,7 @@ from node.apps.alerts.checks.state import KnownCheck
 from node.apps.alerts.plans.index import PlanIndex
 from node.apps.alerts.plans.plan import RETRY_MS, Draft, StoredPlan, message_of
 from node.apps.alerts.plans.timers import Timers
+from node.apps.reading import if_readable
 from storage import Store
 
 
@@ -223,8 +224,10 @@ class Alarms:
         """Return the alert a millisecond later, which gives it another id, if a client has used up its id."""
         if alert.time_stamp != report.due_at:
             return alert
-        holder = self._store.get(report.id, wall_ms)
-        if holder is None or holder.time_stamp >= report.due_at:
+        holder = if_readable(self._store.get, report.id, wall_ms)
+        if holder is None and not self._admission.holds(report.id, wall_ms):
+            return alert
+        if holder is not None and holder.time_stamp >= report.due_at:
             return alert
         return replace(alert, until=max(alert.until, report.due_at + 1), time_stamp=report.due_at + 1)
 

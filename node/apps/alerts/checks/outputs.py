@@ -22,6 +22,7 @@ from cluster.registry.quotas import QUOTAS
 from cluster.registry.table import RegistryTable, read_value
 from node.apps.alerts.checks.entries import CHECK, OUTPUT, StoredCheck
 from node.apps.alerts.checks.reports import Reports
+from node.apps.reading import if_readable
 from node.inputs.output import last_bytes
 from node.inputs.run import without_heading
 from storage import Store
@@ -124,7 +125,7 @@ class Outputs:
         return failure is not None and failure.at > output.at
 
     def _is_retracted(self, id: str, wall_ms: int) -> bool:
-        record = self._store.get(id, wall_ms)
+        record = if_readable(self._store.get, id, wall_ms)
         return record is not None and record.is_tombstone
 
     def _erase(self, name: str) -> None:

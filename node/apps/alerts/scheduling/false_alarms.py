@@ -9,6 +9,7 @@ from node.apps.alerts.plans import order
 from node.apps.alerts.plans.index import PlanIndex
 from node.apps.alerts.plans.plan import StoredPlan
 from node.apps.alerts.scheduling.next_tick import NextTick
+from node.apps.reading import if_readable
 from node.apps.values.values import Values
 from validator import Record
 from validator.series import ending_of, is_notice, is_planned, name_of, rank_of
@@ -58,7 +59,7 @@ class FalseAlarms:
         if report is None and self._checks.definition(name) is not None:
             return [], None  # The last report is from the future, and nothing has come since.
         plans = [plan for plan in self._index.evidence(name) if not is_from_the_future(plan.planned, wall_ms)]
-        post = self._values.last_in_series(name)
+        post = if_readable(self._values.last_in_series, name)
         if report is not None and is_notice(message):
             # Only a report disproves the alarm of a check. One after the newest is from a wrong clock.
             reports = [plan for plan in plans if plan.expects and plan.planned <= report.planned]

@@ -22,6 +22,7 @@ from node.apps.alerts.scheduling import plan_errors
 from node.apps.alerts.scheduling.repeats import Repeats
 from node.apps.alerts.scheduling.results import Defined, Scheduled
 from node.apps.alerts.scheduling.scheduler import Scheduler
+from node.apps.reading import if_readable
 from node.apps.values.values import Values
 from storage import Store
 from validator import Outcome, Record, Verdict
@@ -468,7 +469,7 @@ class Planner:
 
     def _is_recovery_due(self, name: str, status: KnownCheck | None, planned: int) -> bool:
         previous = self._index.get(name)
-        newest = self._values.newest(name)
+        newest = if_readable(self._values.newest, name)
         if newest is not None and rank_of(newest)[0] >= planned:
             newest = None  # It is from a clock that was ahead, and no recovery could outrank it.
         return recovery.is_due_for_request(status, previous, newest, planned)

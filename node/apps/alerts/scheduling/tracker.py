@@ -17,6 +17,7 @@ from node.apps.alerts.plans.plan import Lifetimes, StoredPlan, read_plan
 from node.apps.alerts.plans.records import PlanRecords
 from node.apps.alerts.scheduling.false_alarms import FalseAlarms
 from node.apps.alerts.scheduling.next_tick import NextTick
+from node.apps.reading import if_readable
 from node.apps.values.values import Values
 from storage import Store, candidates_of
 from validator import ExtendedRecord, Record
@@ -186,7 +187,10 @@ class PlanTracker(AdmissionHooks):
         """End the plan if its message, that message's tombstone or a newer value has arrived before it."""
         if not plan.raw:
             return
-        for other in (self._store.get(plan.id, wall_ms), self._values.last_in_series(plan.name)):
+        for other in (
+            if_readable(self._store.get, plan.id, wall_ms),
+            if_readable(self._values.last_in_series, plan.name),
+        ):
             if other is not None and not is_set_back(rank_of(other)[0], plan.planned, wall_ms):
                 self._note_other(other, wall_ms)
 
@@ -196,7 +200,7 @@ class PlanTracker(AdmissionHooks):
         A node that was away copies its plan before it hears the news. By then the tombstones may have
         expired, and a new plan may have replaced the cancel. So no copy of a finished plan is kept.
         """
-        message = self._store.get(plan.id, wall_ms)
+        message = if_readable(self._store.get, plan.id, wall_ms)
         if message is not None and message.is_tombstone:
             return True
         newest = self._index.get(plan.name)
@@ -308,7 +312,7 @@ class PlanTracker(AdmissionHooks):
         copy_ms = wall_ms if stored_ms is None else self._lifetimes.next_copy_ms(plan, stored_ms)
         self._index.put(plan, copy_ms)
         if old is not None and old.id and order.disproves(plan, old.planned, old.due_at):
-            message = self._store.get(old.id, wall_ms)
+            message = if_readable(self._store.get, old.id, wall_ms)
             if message is not None:
                 self._false_alarms.queue_if_false(message, wall_ms)
         work_ms = min(copy_ms, plan.due_at) if plan.raw else copy_ms

@@ -29,7 +29,7 @@ def check_detail(status: KnownCheck, checks: Checks, values: Values, wall_ms: in
     if kept is not None:
         output, output_at, output_id = kept.text, kept.at, kept.id
     else:
-        posted = next(filter(_is_failure, values.history(status.name, count_max=_VALUES_MAX)), None)
+        posted = next(filter(_is_failure, values.notices(status.name, _VALUES_MAX)), None)
         if posted is not None:
             output, output_id = without_heading(status.name, posted.raw), posted.id
             output_at = rank_of(posted)[0] if is_planned(posted) else posted.time_stamp + 1
@@ -52,7 +52,7 @@ def check_detail(status: KnownCheck, checks: Checks, values: Values, wall_ms: in
 
 
 def failure_text(status: KnownCheck, checks: Checks, values: Values) -> str:
-    """Return the text that says why a check is failed, if that is known. The store is not asked."""
+    """Return the text that says why a check is failed, if that is known."""
     last = values.last_indexed(status.name)
     if last is not None and _is_failure(last) and rank_of(last)[0] >= status.report.planned - 1:
         return last.raw

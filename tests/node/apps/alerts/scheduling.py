@@ -30,6 +30,6 @@ def add_scheduling(host, wall_ms, expired=(), **environment):
         expired_plans=expired,
         **alone | environment,
     )
-    host.values = Values(host.store, host.bus, host.admission, wall_ms)
+    host.values = Values(host.store, host.bus, host.admission, wall_ms, host.ttl_ms)
     host.alerts = alerts = Alerts(env, host.values)
     host.checks, host.scheduler, host.plans = alerts.checks, alerts.scheduler, alerts.plans

@@ -20,7 +20,7 @@ class Indexed(Replica):
         self.values = self.new_index()
 
     def new_index(self):
-        return Values(self.store, self.bus, self.admission, lambda: self.wall_ms)
+        return Values(self.store, self.bus, self.admission, lambda: self.wall_ms, self.ttl_ms)
 
     def set(self, name, raw="x", count=1, **attributes):
         posts = []

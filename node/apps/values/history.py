@@ -1,0 +1,68 @@
+"""The records of one series in order of rank, as 25 bytes each. The store has their texts."""
+
+import struct
+from collections.abc import Iterator
+from typing import Final
+
+from node.apps.packed_set import PackedSet
+from validator import Record
+from validator.manifest import FILE_TYPE
+from validator.series import Rank, is_notice, is_planned, rank_of
+
+# The flags of an entry. With them, a search for such a record reads no other.
+NOTICE: Final = 1
+PLANNED: Final = 2
+FILE: Final = 4
+
+# The time of the rank, the beginning of the digest, the sequence number and the flags.
+Entry = tuple[int, bytes, int, int]
+_ENTRY: Final = struct.Struct(">Q8sQB")
+_RANK: Final = struct.Struct(">Q8s")
+
+
+class History:
+    """`last` is the record with the highest rank. After that one was removed, it is None until `keep`."""
+
+    __slots__ = ("_entries", "last")
+
+    def __init__(self) -> None:
+        self._entries = PackedSet(_ENTRY.size)
+        self.last: Record | None = None
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def add(self, seq: int, record: Record) -> None:
+        time_ms, digest = rank_of(record)
+        entry = _ENTRY.pack(time_ms, digest, seq, _flags_of(record))
+        rank = entry[: _RANK.size]
+        if rank > self._entries.last():
+            self.last = record
+        else:
+            self._entries.discard(rank)  # A record that was lost comes back with a new sequence number.
+        self._entries.add(entry)
+
+    def discard(self, rank: Rank) -> None:
+        packed = _RANK.pack(*rank)
+        if self._entries.last().startswith(packed):
+            self.last = None
+        self._entries.discard(packed)
+
+    def keep(self, record: Record) -> None:
+        """Make a record that was read from the store `last`, if it has the highest rank."""
+        if self._entries.last().startswith(_RANK.pack(*rank_of(record))):
+            self.last = record
+
+    def entries(self, before: Rank | None = None) -> Iterator[Entry]:
+        """Yield the entries that rank below `before`, highest first."""
+        below = None if before is None else _RANK.pack(*before)
+        return map(_ENTRY.unpack, self._entries.descending(below))
+
+
+def _flags_of(record: Record) -> int:
+    flags = FILE if FILE_TYPE in record.label else 0
+    if is_notice(record):
+        flags |= NOTICE
+    if is_planned(record):
+        flags |= PLANNED
+    return flags
