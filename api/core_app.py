@@ -9,11 +9,11 @@ from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
 from api import core_routes
 from api.access.grant import current_grant, require_declared
 from api.access.topics import TopicPaths
-from api.errors import Problem, file_problem, internal
+from api.errors import Problem, file_problem, internal, unreadable
 from api.http.body import LeanHTTP
 from api.http.exchange import Exchange
 from eventbus.log import Logger
-from node.core import Core
+from node.core import Core, StoreUnreadable
 from node.schema.file_error import FileError
 
 _log = Logger("dayfly.api")
@@ -55,6 +55,7 @@ def add_error_handlers(
     """
     app.register_error_handler(Problem, _show_problem)
     app.register_error_handler(FileError, _show_file_error)
+    app.register_error_handler(StoreUnreadable, _show_unreadable)
     app.register_error_handler(HTTPException, partial(_show_http, paths, advice))
     app.register_error_handler(Exception, _show_bug)
 
@@ -66,6 +67,10 @@ async def _show_problem(problem: Problem) -> Response:
 
 async def _show_file_error(error: FileError) -> Response:
     return await _show_problem(file_problem(error))
+
+
+async def _show_unreadable(error: StoreUnreadable) -> Response:
+    return await _show_problem(unreadable(error))
 
 
 async def _show_http(paths: TopicPaths | None, advice: str, error: HTTPException) -> Response:
@@ -88,5 +93,9 @@ async def _show_http(paths: TopicPaths | None, advice: str, error: HTTPException
 
 
 async def _show_bug(error: Exception) -> Response:
+    if (
+        isinstance(error, ExceptionGroup) and error.split(StoreUnreadable)[1] is None
+    ):  # from a view with tasks
+        return await _show_problem(unreadable(error))
     _log.error("request failed", path=request.path[:200], exc_info=error)
     return await _show_problem(internal(error))

@@ -3,7 +3,7 @@
 Successful responses are identical to those of Dayfly's predecessor, the legacy gossip server.
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
 from typing import Annotated
 
 import msgspec
@@ -13,6 +13,7 @@ from quart import Blueprint, Response, request
 from api.access.grant import ALL, Need, Prefixes, current_grant, needs
 from api.access.policy import Exemption, exempt
 from api.errors import Problem
+from api.http.body import ListResponse
 from api.http.reply import LISTED, Reply, listing_headers, not_modified
 from api.legacy_errors import LEGACY_JSON, OriginalAnswer
 from api.openapi.declare import JSON, NOT_MODIFIED, RECORD, ResponseDoc, operation
@@ -89,9 +90,7 @@ def make_blueprint(node: Core) -> Blueprint:
         headers = {**listing_headers(node.living_tag()), "content-type": LEGACY_JSON}
         if unchanged := not_modified(headers):
             return unchanged
-        response = Response(_listing(node, lock, current_grant().read), 200, headers)
-        response.timeout = None
-        return response
+        return ListResponse(headers, _listing(node, lock, current_grant().read))
 
     return routes
 
@@ -141,14 +140,17 @@ def _as_posted(sent: OriginalRecord) -> PostedRecord:
     return PostedRecord(sent.raw, sent.id, sent.signature)
 
 
-async def _listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> AsyncIterator[bytes]:
-    yield b'{"data_list":['
+async def _listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> AsyncGenerator[bytes]:
+    opening = b'{"data_list":['
     before, after, separator = None, b"", b""
     while after != before:
         before = after
         # One client after the other, so that other tasks can run in between.
         async with lock:  # released before the piece is sent, as a slow client may take long
             piece, after = encode_piece(node, before, allowed)
+        if opening:  # Only now, so that an unreadable disk gives an error status.
+            yield opening
+            opening = b""
         if piece:
             yield separator + piece
             separator = b","
@@ -162,7 +164,7 @@ def encode_piece(node: Core, after: bytes, allowed: Prefixes = ALL) -> tuple[byt
     """
     records: list[bytes] = []
     size = 0
-    for key, record in node.listing(after, LISTING_PIECE_RECORDS):
+    for key, record in node.listing(after, LISTING_PIECE_RECORDS, bytes_max=LISTING_PIECE_BYTES):
         after = key
         if record is None or not is_readable(record, allowed):
             continue

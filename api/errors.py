@@ -69,6 +69,7 @@ PROBLEMS: Final[dict[str, tuple[int, str]]] = {
     "catching-up": (503, "The node is still copying records; ask another one"),
     "old-peer": (503, "Another node of the cluster is too old for this request"),
     "wrong-clock": (503, "The node's peers do not accept its clock"),
+    "unreadable": (503, "The node cannot read its records from the disk"),
     "no-source": (503, "No linked node has this part of the file"),
     "files-off": (503, "This node keeps no files"),
     "no-encoder": (503, "This cluster cannot encode videos"),
@@ -182,6 +183,13 @@ def refusal_problem(
 def file_problem(error: FileError) -> Problem:
     headers = {"retry-after": "5"} if error.code in ("no-source", "busy") else {}
     return refusal_problem(error.code, error.detail, headers)
+
+
+def unreadable(error: BaseException) -> Problem:
+    """Return the error for a `StoreUnreadable`, or for a group of them."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return Problem("unreadable", f"{error}; ask another node, and check this node's disk")
 
 
 def internal(error: Exception) -> Problem:

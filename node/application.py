@@ -54,6 +54,10 @@ class Application:
         """Return the current value of a series, for listings that leave out the older values."""
         return None
 
+    def is_shared(self, record: Record) -> bool:
+        """Return whether another record may have this one's name. If not, a listing needs no `newest`."""
+        return False
+
     def take_warnings(self, records: Sequence[Record]) -> dict[bytes, str]:
         """Return, by digest and only once, what to tell the client that has just posted these records."""
         return {}

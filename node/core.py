@@ -325,12 +325,18 @@ class Core(StoreReplica):
         for application in self._applications:
             try:
                 record = application.newest(name)
+            except StoreUnreadable:
+                raise
             except Exception as error:
                 self.bus.guard.note_failure(application.part, error)
                 raise HookFailed(application.part) from error
             if record is not None:
                 return record
         return None
+
+    def is_shared(self, record: Record) -> bool:
+        """Return whether another record may have this one's name. Unlike `newest`, it reads no disk."""
+        return any(application.is_shared(record) for application in self._applications)
 
     def tombstone(self, id: str) -> Record | None:
         """Return the tombstone of this id. The id is free again when it expires."""

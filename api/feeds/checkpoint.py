@@ -22,7 +22,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from node.core import Core
+from node.core import READ_BYTES, Core
 from validator import Record
 
 VERSION: Final = 1
@@ -144,12 +144,12 @@ class Survey:
     def step(self) -> None:
         """Look at the next few young records."""
         cutoff_ms = self.span.cutoff_ms
-        arrived = self._node.stamped_since(cutoff_ms, self._read_seq, SURVEY_RECORDS)
+        arrived = self._node.stamped_since(cutoff_ms, self._read_seq, SURVEY_RECORDS, bytes_max=READ_BYTES)
         arrived = [entry for entry in arrived if entry[0] <= self.newest_seq]
         for seq, record in arrived:
             if record.time_stamp >= cutoff_ms:
                 self._note_young(seq, record)
-        if len(arrived) == SURVEY_RECORDS:
+        if arrived and arrived[-1][0] < self.newest_seq:
             self._read_seq = arrived[-1][0]
             return
         if self._last_young_seq != self.newest_seq:

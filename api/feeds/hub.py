@@ -7,6 +7,7 @@ switch. Otherwise `Fanout` does.
 
 import secrets
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Self
 
@@ -20,7 +21,7 @@ from api.errors import Problem
 from api.feeds.cursor import START_DIGITS, Position, parse_before, parse_since
 from api.feeds.encodings import Encoding
 from api.feeds.fanout import Fanout
-from api.feeds.feed import ChunkCache, Feed, Prefix
+from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES, ChunkCache, Feed, Prefix
 from api.feeds.outgoing import Outgoing
 from api.feeds.reader import Reader as Reader
 from api.feeds.resume import CHECKPOINT_EVERY_S, Checkpoints
@@ -39,7 +40,8 @@ from eventbus import (
 )
 from eventbus.log import Logger
 from node.admission import RUN_AHEAD_MS_MAX
-from node.core import Core
+from node.core import Core, StoreUnreadable
+from validator import Record
 
 # Each woken reader adds this to the pause between deliveries, so more readers get larger batches and need
 # no more CPU.
@@ -140,8 +142,9 @@ class Feeds:
             if not self.checkpoints.are_wanted:
                 await self._checkpoints_wanted.wait()
             await trio.sleep(CHECKPOINT_EVERY_S)
-            for _ in self.checkpoints.issue():
-                await trio.sleep(CHECKPOINT_STEP_PAUSE_S)
+            with suppress(StoreUnreadable):  # The readers keep their earlier checkpoints.
+                for _ in self.checkpoints.issue():
+                    await trio.sleep(CHECKPOINT_STEP_PAUSE_S)
             if self.due:
                 self._pacer.notify()
 
@@ -196,13 +199,26 @@ class Feeds:
         now_ms = self.node.wall_ms()
         if self.backlog.is_growing:
             return now_ms
-        latest = self.node.arrivals(newest_seq + 1, LATEST_RECORDS, backwards=True, tombstones=True)
+        latest: list[tuple[int, Record | None]] = []
+        with suppress(StoreUnreadable):  # A feed of new records needs no disk.
+            latest = self.node.arrivals(
+                newest_seq + 1, LATEST_RECORDS, backwards=True, tombstones=True, bytes_max=FEED_CHUNK_BYTES
+            )
         stamps = [record.time_stamp for _, record in latest if record is not None]
         return max([now_ms, *(stamp + 1 for stamp in stamps if stamp <= now_ms + RUN_AHEAD_MS_MAX)])
 
     def source(self, seq: int) -> str:
         """See `ChunkCache.source`."""
         return self._chunks.source(seq)
+
+    def require_readable(self, start: Position, prefix: Prefix) -> None:
+        """Raise StoreUnreadable if a feed would break off at once. Call this before its response begins."""
+        # The readers of a dead node arrive together, and most need none of the oldest records.
+        if start.reset:
+            return
+        self.node.arrivals(
+            start.after_seq, CHUNK_RECORDS, prefix=prefix, floor_ms=start.floor_ms, bytes_max=FEED_CHUNK_BYTES
+        )
 
     def follow(self, start: Position, prefix: Prefix, encoding: Encoding, checkpoint: str = "") -> Feed:
         """Follow the part of `prefix` that the current request, if there is one, may read.

@@ -19,10 +19,11 @@ from quart.wrappers.response import DataBody
 from quart_trio.asgi import TrioASGIHTTPConnection
 from werkzeug.wrappers import Response as WerkzeugResponse
 
-from api.errors import Problem
+from api.errors import Problem, unreadable
 from api.http.exchange import CUT, FLUSH, Exchange, SendNow
 from api.http.heads import is_ping, is_upload, may_be_attachment
 from api.http.reply import Reply
+from node.core import StoreUnreadable
 from node.schema.file_error import FileError
 from validator import RAW_BYTES_MAX
 
@@ -56,6 +57,18 @@ class LiveResponse(Response):
         self.begin = begin
 
 
+class ListResponse(Response):
+    """A list that is read from the store while it is sent.
+
+    If the first piece cannot be read, the client gets an error status. If a later one cannot, it gets the
+    error's body as a last line, and the response breaks off, so that it cannot be taken for a whole list.
+    """
+
+    def __init__(self, headers: dict[str, str], pieces: AsyncGenerator[bytes]) -> None:
+        super().__init__(None, 200, headers)
+        self.pieces = pieces
+
+
 class LeanHTTP(TrioASGIHTTPConnection):
     """The view is not called if the body is refused or incomplete."""
 
@@ -77,6 +90,8 @@ class LeanHTTP(TrioASGIHTTPConnection):
             await answer.send_to(send)
         elif answer is not None and live is not None:
             await self._send_live(send, answer, live)
+        elif isinstance(answer, ListResponse) and self.scope["method"] != "HEAD":
+            await self._send_list(send, answer)
         elif answer is not None:
             await self._send_response(send, answer)
 
@@ -150,11 +165,33 @@ class LeanHTTP(TrioASGIHTTPConnection):
                     async for piece in pieces:
                         data = piece.encode() if isinstance(piece, str) else piece
                         await _send_piece(send, data)
-                        # Otherwise the node could spend 0.2 s of CPU time on a list of 100,000 records that
-                        # nobody reads.
                         if Exchange.of(self.scope).is_over():
                             return
         await send({"type": "http.response.body", "body": whole, "more_body": False})
+
+    async def _send_list(self, send: ASGISendCallable, response: ListResponse) -> None:
+        exchange = Exchange.of(self.scope)
+        has_begun = False
+        try:
+            async with aclosing(response.pieces) as pieces:
+                piece: bytes | None = await anext(pieces, b"")
+                await _send_head(send, response)
+                has_begun = True
+                while piece is not None:
+                    await _send_piece(send, piece)
+                    # Otherwise the node could spend 0.2 s of CPU time on a list of 100,000 records that
+                    # nobody reads.
+                    if exchange.is_over():
+                        return
+                    piece = await anext(pieces, None)
+        except StoreUnreadable as error:
+            refusal = exchange.state.refuse(unreadable(error), self.scope["path"])
+            if has_begun:
+                await _send_piece(send, refusal.body)
+            else:
+                await refusal.send_to(send)
+            return
+        await send({"type": "http.response.body", "body": b"", "more_body": False})
 
     async def _send_live(
         self, send: ASGISendCallable, response: Response | WerkzeugResponse, live: Live
@@ -178,6 +215,8 @@ class LeanHTTP(TrioASGIHTTPConnection):
                 await send({"type": "http.response.body", "body": b"", "more_body": False})
         except* FileError:
             pass  # the connection closes before the end, so the client sees that its file is not whole
+        except* StoreUnreadable:
+            pass  # The feed breaks off. When its client resumes, `Feeds.require_readable` says why.
         finally:
             live.over(was_cut)
 

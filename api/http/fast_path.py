@@ -18,11 +18,12 @@ from api.access.grant import CURRENT_GRANT, current_grant, require_declared
 from api.access.proxies import FORWARDED
 from api.access.topics import NAME
 from api.access.unencrypted import CAME_PLAIN
-from api.errors import Problem, file_problem, internal
+from api.errors import Problem, file_problem, internal, unreadable
 from api.http.exchange import log_failure
 from api.http.http1 import GuardedH11
 from api.http.reply import Reply, TopicPost
 from api.http.state import ClientSlot, ServerState
+from node.core import StoreUnreadable
 from node.inputs.json_text import DELAY_NAMES
 from node.schema.file_error import FileError
 from validator.attributes import Place, accepted_in
@@ -224,5 +225,7 @@ def _failure(state: ServerState, error: Exception, path: str) -> Reply:
         return state.refuse(error, path)
     if isinstance(error, FileError):
         return state.refuse(file_problem(error), path)
+    if isinstance(error, StoreUnreadable):
+        return state.refuse(unreadable(error), path)
     log_failure("request handler failed", error)  # a bug in a handler ends only its request
     return state.refuse(internal(error), path)

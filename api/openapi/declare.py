@@ -23,7 +23,7 @@ SSE_EVENT: Final[Shape] = {
 # Error codes of every route.
 ANYWHERE: Final = (
     *("bad-request", "bad-host", "head-too-large", "bad-version", "not-implemented"),
-    *("method", "timeout", "too-large", "busy", "internal"),
+    *("method", "timeout", "too-large", "busy", "unreadable", "internal"),
 )
 
 # Error codes of routes behind access control.

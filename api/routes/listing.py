@@ -3,7 +3,7 @@
 `lock` is the one of `Selection.records`.
 """
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, closing
 from dataclasses import replace
 from typing import NamedTuple
@@ -17,7 +17,7 @@ from api.errors import Problem
 from api.feeds.cursor import BEFORE_PARAMETER, PREFIX_PARAMETER, SINCE_PARAMETER, Position, make_cursor
 from api.feeds.encodings import RecordView, record_view
 from api.feeds.hub import Feeds
-from api.http.body import client_address, watching
+from api.http.body import ListResponse, client_address, watching
 from api.http.params import WAIT_FOR_RECORDS, Query, parse_limit, parse_wait_s
 from api.http.reply import LISTED, json_response, listing_headers, not_modified
 from api.openapi.declare import JSON, NDJSON, NOT_MODIFIED, TEXT, Parameter, ResponseDoc, operation
@@ -146,9 +146,7 @@ async def answer_list(feeds: Feeds, lock: trio.Lock, of: ListKind) -> Response:
         return unchanged
     if kind == JSON:
         return json_response(of.page(*await listing.page(limit)), headers)
-    response = Response(listing.lines(limit), 200, headers)
-    response.timeout = None
-    return response
+    return ListResponse(headers, listing.lines(limit))
 
 
 def _selection(feeds: Feeds, query: Query, *, tombstones: bool) -> Selection:
@@ -205,7 +203,7 @@ class Listing:
                 seq = next_seq
         return _Page(records, self._cursor(seq), more, position.reset, retracted)
 
-    async def lines(self, limit: int) -> AsyncIterator[bytes]:
+    async def lines(self, limit: int) -> AsyncGenerator[bytes]:
         lines: list[bytes] = []
         count = size = 0
         async with aclosing(self.selection.records(self._node, self._lock)) as found:

@@ -99,7 +99,7 @@ class Selection:
                 if last_seq > position.quiet_until:  # the client never saw records retracted earlier
                     found.append((last_seq, record))
                 continue
-            if newest_of and _is_outdated(record, newest_of):
+            if newest_of and node.is_shared(record) and _is_outdated(record, newest_of):
                 continue
             title = record.attributes.get("title", "") if record.label else ""
             text = f"{record.id}\n{title}\n{record.raw}" if search else ""
@@ -134,12 +134,13 @@ class Selection:
             prefix=prefixes,
             kinds=kinds,
             floor_ms=self.position.floor_ms,
+            bytes_max=PIECE_CHARS,
         )
         if backwards:
             return arrived
         while arrived and arrived[-1][0] > end:
             arrived.pop()
-        if len(arrived) < PIECE_RECORDS and (arrived[-1][0] if arrived else seq) < end:
+        if not arrived and seq < end:
             arrived.append((end, None))
         return arrived
 

@@ -76,9 +76,10 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
             position = feeds.position(last_seen)
         wants_ndjson = request.accept_mimetypes.best_match([SSE, NDJSON]) == NDJSON
         address, prefix = client_address(request.scope), query.get("prefix", "")
-        current_grant().require_narrowed([prefix])
+        allowed = current_grant().require_narrowed([prefix])
         interval_s, checkpoint = _interval_s(query.get("keepalive")), query.get("checkpoint", "")
         await require_comparable(feeds.node, position, checkpoint)
+        feeds.require_readable(position, allowed)
 
         def begin(send_now: SendNow) -> Live:
             reader = feeds.open("ndjson" if wants_ndjson else "sse", address)

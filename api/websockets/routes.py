@@ -12,7 +12,7 @@ from quart_trio.asgi import TrioASGIWebsocketConnection
 from api.access.grant import Need, current_grant, needs, require_declared
 from api.access.policy import Exemption, exempt
 from api.access.rules import Access
-from api.errors import Problem
+from api.errors import Problem, unreadable
 from api.feeds.encodings import FeedEvent, RecordsEvent
 from api.feeds.hub import Feeds
 from api.http.exchange import Exchange
@@ -20,7 +20,8 @@ from api.http.reply import send_handshake_refusal
 from api.openapi.declare import ResponseDoc, operation
 from api.routes.stream import AUTH_PARAMETER
 from api.websockets.json_socket import ClientMessage, PostAnswer, SocketAnswer, serve_json
-from api.websockets.socket import Closed, Socket
+from api.websockets.socket import TRY_AGAIN_LATER, Closed, Socket
+from node.core import StoreUnreadable
 
 E = TypeVar("E", bound=Exception)
 
@@ -94,13 +95,23 @@ class LiveWebSocket(TrioASGIWebsocketConnection):
         socket = Socket(self.scope, receive, send)
         try:
             require_declared(serve, current_grant())
-            await serve(socket)
+            await _serve(serve, socket)
         except* Problem as problems:  # exception groups, because the functions start tasks
             refuse = Exchange.of(self.scope).state.refuse
             await send_handshake_refusal(refuse(_first(problems), self.scope["path"]), send)
         except* Closed as closed:
             end = _first(closed)
             await socket.close(end.code, end.reason)
+
+
+async def _serve(serve: SocketHandler, socket: Socket) -> None:
+    """Run a handler, and tell the client if the disk cannot be read."""
+    try:
+        await serve(socket)
+    except* StoreUnreadable as failed:
+        if not socket.is_accepted:
+            raise unreadable(failed) from None
+        await socket.close(TRY_AGAIN_LATER, str(unreadable(failed)))
 
 
 def _first(group: BaseExceptionGroup[E]) -> E:

@@ -42,6 +42,7 @@ class Socket:
 
     def __init__(self, scope: WebsocketScope, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
         self.cut = False
+        self.is_accepted = False
         self.ping_interval_s: float | None = None
         self.send_now = Exchange.of(scope).send_now
         self._scope = scope
@@ -72,6 +73,7 @@ class Socket:
 
     async def accept(self) -> None:
         await self._receive()  # websocket.connect
+        self.is_accepted = True
         accept: dict[str, object] = {"type": "websocket.accept", "subprotocol": None, "headers": []}
         await self._send(cast("ASGISendEvent", accept | {"ping_interval_s": self.ping_interval_s}))
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from enum import Enum, IntEnum, auto
 
 from node.client.request import PAUSE_S, CertificateChanged
-from node.http_client.errors import CATCHING_UP, NodeRefused, NodeUnreachable
+from node.http_client.errors import CATCHING_UP, UNREADABLE, NodeRefused, NodeUnreachable
 
 RequestError = NodeRefused | NodeUnreachable
 
@@ -69,7 +69,7 @@ def pause_s(errors: Iterable[RequestError], usual_s: float = PAUSE_S) -> float:
 
 def is_node_unwell(refused: NodeRefused) -> bool:
     """Return whether a refusal is a reason to send later requests to another node."""
-    codes = (CATCHING_UP, "wrong-clock", "busy", "bad-host", "not-durable", "store-full")
+    codes = (CATCHING_UP, UNREADABLE, "wrong-clock", "busy", "bad-host", "not-durable", "store-full")
     return refused.code in codes or refused.is_uncertain
 
 

@@ -134,6 +134,15 @@ def secret_option(option: str, text: str, *, keep_spaces: bool = False) -> str:
 _T = TypeVar("_T")
 
 
+_PROBLEM_START = b'{"type":"about:blank",'
+
+
+class _Problem(msgspec.Struct):
+    status: int
+    code: str
+    detail: str
+
+
 class NodeResponse:
     """A successful response of a node. Its body can be read while it arrives.
 
@@ -198,6 +207,10 @@ class NodeResponse:
         """Yield each NDJSON line with its decoded object, as it arrives."""
         with self._reading():
             for line in chain.from_iterable(lines(self._stream.read1)):
+                if line.startswith(_PROBLEM_START):  # The node has failed in the middle of the list.
+                    self.is_broken = True
+                    problem = msgspec.json.decode(line, type=_Problem)
+                    raise NodeRefused(problem.status, problem.code, problem.detail)
                 yield line, msgspec.json.decode(line, type=type)  # an error if the line is cut off
 
     @contextmanager

@@ -12,7 +12,7 @@ from node.client.policy import Patience, Step, decide
 from node.client.progress import NodeChoice, decode_event
 from node.client.request import BadOption, NodeAddress, NodeResponse, NodeSilent, lines
 from node.client.transport import Repeat, Request, Transport
-from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.errors import UNREADABLE, NodeRefused, NodeUnreachable
 from node.http_client.media_types import JSON, NDJSON
 
 # A watch asks for a keepalive this often, and leaves a node that misses so many in a row.
@@ -61,12 +61,15 @@ class Streams:
             self._answered = False
             reason = ""
             asked_s = 0.0
+            cause = ""
             try:
                 yield from session()
             except (NodeRefused, NodeUnreachable) as error:
                 if decide(error, Patience.ENDLESS, has_next=len(addresses) > 1) is Step.RAISE:
                     raise
                 reason = str(error)
+                if isinstance(error, NodeRefused) and error.code == UNREADABLE:
+                    cause = f": {reason}"
                 if isinstance(error, NodeRefused) and len(addresses) == 1:
                     asked_s = error.pause_s
             except BadOption:  # It is a ValueError, but another node would not help.
@@ -83,7 +86,8 @@ class Streams:
             # A node also ends a stream that is read too slowly. Then it answers the next attempt.
             if pause_s and not (self._answered or self.is_silent):
                 self.is_silent = True
-                self.report(f"no node answers at {', '.join(each.node for each in addresses)}; trying again")
+                nodes = ", ".join(each.node for each in addresses)
+                self.report(f"no node answers at {nodes}{cause}; trying again")
             self._closed.wait(max(pause_s, asked_s))
 
     @contextmanager

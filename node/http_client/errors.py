@@ -3,6 +3,7 @@
 from node.schema.subcodes import infer_subcode
 
 CATCHING_UP = "catching-up"
+UNREADABLE = "unreadable"
 
 # The state or the settings of one node cause these error codes. Refusals of the request or of its
 # credentials are left out, and so are `old-peer` and `no-encoder`, which describe the cluster.
@@ -18,6 +19,7 @@ _OF_ONE_NODE = frozenset(
         "no-room",
         "files-off",
         "no-source",
+        UNREADABLE,
     )
 )
 

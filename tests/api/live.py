@@ -17,6 +17,7 @@ from node.admission import PostResult
 from node.node import Node
 from node.settings.config import AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX, load
 from node.settings.sources import gather
+from storage import Store
 from tests.api.rawhttp import HANDSHAKE, RawClient, Running, frame, running
 from validator import Record
 
@@ -30,11 +31,11 @@ def handshake(path: str, *headers: str) -> bytes:
     return request.replace(b"\r\n\r\n", f"{lines}\r\n\r\n".encode())
 
 
-def make_node(**settings: str) -> Node:
+def make_node(store: Store | None = None, **settings: str) -> Node:
     """Make a node that looks for no peers."""
     given = {"multicast": ["off"]} | {name: [value] for name, value in settings.items()}
     with tempfile.NamedTemporaryFile(suffix=".toml") as none:
-        return Node(load(gather(given, {}, Path(none.name))))
+        return Node(load(gather(given, {}, Path(none.name))), store=store)
 
 
 def post(node: Node, raw: str, id: str | None = None) -> Record:
@@ -148,10 +149,11 @@ async def live(
     feed_limits: FeedLimits | None = None,
     access: Access | None = None,
     fast: bool = False,
+    store: Store | None = None,
     **settings: str,
 ) -> AsyncGenerator[Live]:
     """Run a node and its HTTP server until the block ends. `fast`: publishes take the fast path."""
-    node = make_node(**settings)
+    node = make_node(store, **settings)
     feeds = Feeds(node, feed_limits)
     limits, access = limits or HttpLimits(), access or Access()
     app = create_app(feeds, limits, ServerStatistics(), access)

@@ -18,6 +18,7 @@ from node.apps.alerts.notify import advice
 from node.apps.alerts.notify.driver import url_error
 from node.apps.alerts.notify.message import own_message, priority_in
 from node.apps.alerts.notify.rule import HIGHEST_PRIORITY, RULE, RULES_MAX, Rule
+from node.core import READ_BYTES
 from node.inputs.duration import duration_s
 from node.inputs.prefix import prefix_warning
 from node.inputs.priority import required_level
@@ -209,7 +210,7 @@ async def _echo_of(node: Node, rule: Rule, word: str, seq: int) -> str:
     end_s = trio.current_time() + LOOP_S
     while True:
         is_last = trio.current_time() >= end_s
-        arrived = node.arrivals(seq, _PAGE)
+        arrived = node.arrivals(seq, _PAGE, bytes_max=READ_BYTES)
         for _, record in arrived:
             if record is None or word not in record.raw:
                 continue
@@ -218,7 +219,7 @@ async def _echo_of(node: Node, rule: Rule, word: str, seq: int) -> str:
                 return record.id
         if arrived:
             seq = arrived[-1][0]
-        if len(arrived) == _PAGE:
+        if arrived and seq < node.store_statistics().seq:
             await trio.lowlevel.checkpoint()
         elif is_last:
             return ""

@@ -22,7 +22,7 @@ from api.feeds.cursor import Position
 from api.feeds.feed import Feed
 from api.feeds.hub import Feeds, Reader
 from api.feeds.reader import KeepAlive
-from api.http.body import Live, LiveResponse
+from api.http.body import ListResponse, Live, LiveResponse
 from api.http.exchange import SendNow
 from api.http.params import Query
 from api.http.reply import Reply
@@ -30,6 +30,7 @@ from api.websockets.listen import send_feed
 from api.websockets.socket import Closed, Socket
 from cluster.pacing import LogLimit
 from eventbus.log import Logger
+from node.core import StoreUnreadable
 from node.node import Node
 
 _log = Logger("dayfly.ntfy")
@@ -162,9 +163,9 @@ class TopicFeeds:
         reader = self._feeds.open("ntfy", socket.address)
         try:
             await send_feed(reader, wanted.feed, socket, _wait_for_end, greeting)
-        except* Closed:
-            # The node is stopping. The Android app reconnects only after a failure, and after a close frame
-            # its library reports none for minutes.
+        except* (Closed, StoreUnreadable):
+            # The node is stopping, or its disk has failed. The Android app reconnects only after a failure,
+            # and after a close frame its library reports none for minutes.
             await socket.drop()
 
     async def _subscribe(
@@ -189,6 +190,8 @@ class TopicFeeds:
         if is_true(params.text("x-scheduled", "scheduled", "sched")) and since not in ("none", "latest"):
             views = waiting(self._node, encoding.prefixes)
             scheduled = filter(None, (encoding.encode((view,)) for view in views))
+        if not polls:
+            self._feeds.require_readable(start, encoding.prefixes)
         feed = self._feeds.follow(start, encoding.prefixes, encoding)
         return WantedMessages(feed, encoding, polls, scheduled)
 
@@ -224,9 +227,7 @@ def _poll_response(wanted: WantedMessages, headers: dict[str, str]) -> Reply | R
     taken = b"".join([chunk.data for chunk in (first, second) if chunk is not None])
     if second is None and wanted.scheduled is None:
         return Reply(200, headers, taken)
-    response = Response(_stored(wanted, taken), 200, headers)
-    response.timeout = None
-    return response
+    return ListResponse(headers, _stored(wanted, taken))
 
 
 async def _stored(wanted: WantedMessages, taken: bytes = b"") -> AsyncGenerator[bytes]:

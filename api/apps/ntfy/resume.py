@@ -8,11 +8,11 @@ only the newest message of each series, and would take an older one for news. So
 from collections.abc import Callable
 from typing import Final
 
-import trio
-
 from api.apps.ntfy.message_id import CHOSEN_MS_MAX, id_of, time_of, tombstone_id
 from api.apps.ntfy.posting import is_uncached
 from api.feeds.cursor import UNTIL_READY, Position
+from node.apps.time_slices import TimeSlices
+from node.core import READ_BYTES
 from node.node import Node
 from validator import FUTURE_MS_MAX, Record
 from validator.series import ending_of, name_in, name_of
@@ -20,7 +20,7 @@ from validator.series import ending_of, name_in, name_of
 # How far before the client's last message to resend.
 MARGIN_MS: Final = 10_000
 
-# Records read between checkpoints.
+# Records in one read.
 SCAN_RECORDS: Final = 250
 
 
@@ -60,7 +60,8 @@ class ResumeIndex:
     async def latest(self, topics: tuple[str, ...]) -> Position:
         """Return a position that gives the latest message of each topic, and then the new ones."""
         until = self._node.store_statistics().seq
-        picks = sorted([seq for topic in topics if (seq := await self._newest(topic, until))])
+        slices = TimeSlices()
+        picks = sorted([seq for topic in topics if (seq := await self._newest(topic, until, slices))])
         return Position(picks[0] - 1, picks=tuple(picks), picks_until=until) if picks else Position(until)
 
     async def _outdated(self, seq: int, last_seen: int, topics: tuple[str, ...]) -> frozenset[int]:
@@ -85,12 +86,12 @@ class ResumeIndex:
             await self._first(seq, 0, note, tuple(f"{topic}/" for topic in topics))
         return frozenset(seq for name, time_stamp, seq in repeated if latest[name] > (time_stamp, seq))
 
-    async def _newest(self, topic: str, until: int) -> int:
+    async def _newest(self, topic: str, until: int, slices: TimeSlices) -> int:
         """Return the seq of the topic's latest message up to sequence number `until`, or 0."""
         # By time stamp, because a node that catches up receives old records after new ones.
         best, seq, count = (0, 0), until + 1, 1
         while arrived := self._node.arrivals(
-            seq, count, backwards=True, prefix=f"{topic}/", floor_ms=best[0]
+            seq, count, backwards=True, prefix=f"{topic}/", floor_ms=best[0], bytes_max=READ_BYTES
         ):
             for seq, record in arrived:
                 if record is None or record.id.rpartition("/")[0] != topic:
@@ -98,8 +99,7 @@ class ResumeIndex:
                 if not (record.cut_ms and is_uncached(record.id, _id(record), record.attributes)):
                     best = max(best, (record.time_stamp, seq))
             count = SCAN_RECORDS
-            if len(arrived) == count:
-                await trio.lowlevel.checkpoint()
+            await slices.checkpoint()
         return best[1]
 
     async def _first(
@@ -110,14 +110,15 @@ class ResumeIndex:
         Return the sequence number before it and True, or else the newest sequence number and False.
         """
         node = self._node
-        while True:
-            arrived = node.arrivals(seq, SCAN_RECORDS, tombstones=True, prefix=prefixes, floor_ms=floor_ms)
+        slices = TimeSlices()
+        while arrived := node.arrivals(
+            seq, SCAN_RECORDS, tombstones=True, prefix=prefixes, floor_ms=floor_ms, bytes_max=READ_BYTES
+        ):
             for seq, record in arrived:
                 if record is not None and record.time_stamp >= floor_ms and matches(seq, record):
                     return seq - 1, True
-            if len(arrived) < SCAN_RECORDS:
-                return node.store_statistics().seq, False
-            await trio.lowlevel.checkpoint()
+            await slices.checkpoint()
+        return node.store_statistics().seq, False
 
     async def _find(self, message_id: str, seq: int, topics: tuple[str, ...]) -> tuple[int, bool]:
         """Search the records after `seq` for the message.

@@ -13,7 +13,7 @@ from api.access.unencrypted import CAME_PLAIN
 from api.apps.redis.channels import SubscriberCounts
 from api.apps.redis.resp import COMMAND_BYTES_MAX, CommandReader, RespError, Words, error
 from api.apps.redis.session import RedisSession
-from api.errors import Problem
+from api.errors import Problem, unreadable
 from api.feeds.hub import Feeds, Reader
 from api.feeds.outgoing import SMALL_BYTES_MAX
 from api.http.connection import RECEIVE_BYTES_MAX, WRITE_BYTES
@@ -24,6 +24,7 @@ from api.http.tls import begins_with_tls
 from api.publish import SLICE_LINES
 from cluster.address import unmapped
 from cluster.system import tune
+from node.core import StoreUnreadable
 
 # The time to log in, if both reading and posting need credentials. After that, a client may idle forever.
 LOGIN_S: Final = 60.0
@@ -101,6 +102,8 @@ class _Connection:
                     except (RespError, Problem) as refusal:
                         await self._refuse(str(refusal))
                     nursery.cancel_scope.cancel()
+        except* StoreUnreadable as failed:
+            await self._refuse(str(unreadable(failed)))
         finally:
             self._state.release_body(self._reserved, self._session.address)
             self._session.close(cut=self._cut)

@@ -342,7 +342,7 @@ class RedisSession:
         # The watch has the current subscriptions only. A lookup per prefix pays off if more records wait.
         prefixes = self._watch.prefixes if self._watch and subscriptions is self._subscriptions else ()
         prefixes = prefixes if len(prefixes) < last_seq - self._seq else ()
-        arrived = node.arrivals(self._seq, CHUNK_RECORDS, prefix=prefixes)
+        arrived = node.arrivals(self._seq, CHUNK_RECORDS, prefix=prefixes, bytes_max=FEED_CHUNK_BYTES)
         arrived = [each for each in arrived if each[0] <= last_seq]
         found: list[tuple[Value, ...]] = []
         if not arrived:  # the rest has expired, or is of other topics
