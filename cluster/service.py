@@ -1,5 +1,6 @@
 """The trio driver of `Engine`: it owns the links and the timer, feeds in events and carries out effects."""
 
+import secrets
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -9,6 +10,7 @@ from typing import assert_never
 import trio
 
 from cluster.address import format_address, is_loopback
+from cluster.broadcast.pull import REQUESTED_MAX
 from cluster.bus_listener import OwnPosts
 from cluster.client_url import LinkedPeer, linked_peer
 from cluster.config import ClusterConfig
@@ -46,6 +48,7 @@ from cluster.protocol.messages import (
     IHave,
     Message,
     Ping,
+    Want,
 )
 from cluster.protocol.replica import Replica
 from cluster.quorum import QuorumQueries
@@ -247,6 +250,11 @@ class ClusterService:
     @property
     def old_peer(self) -> str:
         return self.engine.old_peer
+
+    def request(self, digests: Sequence[bytes]) -> None:
+        """Ask a random peer for records that this node held but cannot read. Repeat it until they arrive."""
+        if self.links:
+            self._send(secrets.choice(list(self.links)), Want(b"".join(digests[:REQUESTED_MAX])))
 
     def clock_jumped(self, by_ms: int) -> None:
         """Note that the wall clock was set, and at once try again the peers that refused the old time."""

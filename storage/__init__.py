@@ -4,6 +4,7 @@ from pathlib import Path
 
 from storage.base import (
     READ_BYTES,
+    HolderUnreadable,
     IdTaken,
     Inserted,
     Kind,
@@ -30,6 +31,7 @@ __all__ = [
     "READ_BYTES",
     "DataDir",
     "Durability",
+    "HolderUnreadable",
     "IdTaken",
     "Index",
     "IndexWindow",

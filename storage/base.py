@@ -5,7 +5,7 @@ digest), which is also the order of expiry, and numbers them from 1 as they arri
 until `Record.ends_at`, and stays in the store until `expire` removes it.
 
 No method is async, so nothing happens between a check and an insertion. The caller passes the time as
-`wall_ms`, in Unix milliseconds.
+`wall_ms`, in Unix milliseconds. `get`, `by_digest`, `page` and `arrivals` may raise `StoreUnreadable`.
 """
 
 from collections.abc import Sequence
@@ -60,6 +60,14 @@ class StoreFull(Exception):
 
 class StoreUnreadable(Exception):
     """A record is only on the disk, and the disk cannot be read. The store still holds the record."""
+
+
+class HolderUnreadable(StoreFull):
+    """The record was not stored, because the record that holds its id cannot be read for a comparison."""
+
+    def __init__(self, error: StoreUnreadable) -> None:
+        super().__init__("journal", 0)
+        self.args = error.args
 
 
 @dataclass(frozen=True, slots=True)

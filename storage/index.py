@@ -5,14 +5,17 @@ chunks are recomputed lazily from the first changed one. So a range sum adds up 
 and the usual insertion, at the end, invalidates almost nothing.
 
 Recently changed chunks are lists ("open"), the others tuples: the garbage collector untracks tuples of bytes,
-but visits every key in a list (25 ms for 10^6 keys, measured).
+but visits every key in a list (25 ms for 10^6 keys, measured). With `packs_keys`, a closed chunk is one
+`bytes` instead, in which a key takes 40 bytes and not 88.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import accumulate, islice
+from typing import overload
 
 from storage.sums import SUM_MASK, digest_int, sum_digests
+from validator.record import KEY_BYTES
 
 # Measured with 10^6 keys: at 512, inserting an old key or computing a sum takes 50 % longer; below 256,
 # updating the prefix sums takes longer.
@@ -23,13 +26,38 @@ CHUNK_KEYS_MAX = 256
 OPEN_CHUNKS_MAX = 256
 
 
+class _PackedKeys(Sequence[bytes]):
+    __slots__ = ("_packed", "_starts")
+
+    def __init__(self, keys: Sequence[bytes]) -> None:
+        self._packed = b"".join(keys)
+        self._starts = range(0, len(self._packed), KEY_BYTES)
+
+    def __len__(self) -> int:
+        return len(self._starts)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self[:])
+
+    @overload
+    def __getitem__(self, at: int) -> bytes: ...
+    @overload
+    def __getitem__(self, at: slice) -> list[bytes]: ...
+    def __getitem__(self, at: int | slice) -> bytes | list[bytes]:
+        if isinstance(at, slice):
+            return [self._packed[start : start + KEY_BYTES] for start in self._starts[at]]
+        start = self._starts[at]
+        return self._packed[start : start + KEY_BYTES]
+
+
 class Index:
     """Requires `chunk_keys_max` >= 2 and `open_chunks_max` >= 1."""
 
     def __init__(self, chunk_keys_max: int = CHUNK_KEYS_MAX, open_chunks_max: int = OPEN_CHUNKS_MAX) -> None:
+        self.packs_keys = False
         self._chunk_keys_max = chunk_keys_max
         self._open_chunks_max = open_chunks_max
-        self._chunks: list[list[bytes] | tuple[bytes, ...]] = []
+        self._chunks: list[Sequence[bytes]] = []
         self._open_count = 0  # never less than the real number of lists
         self._lows: list[bytes] = []  # lowest key of each chunk
         self._sums: list[int] = []  # sum of the digests of each chunk, without the modulo
@@ -138,15 +166,16 @@ class Index:
 
     def _open(self, i: int) -> list[bytes]:
         chunk = self._chunks[i]
-        if isinstance(chunk, tuple):
+        if not isinstance(chunk, list):
             self._count_open()
             self._chunks[i] = chunk = list(chunk)
         return chunk
 
     def _count_open(self) -> None:
-        """Count one more open chunk. At the limit, first turn all chunks into tuples."""
+        """Count one more open chunk. At the limit, first close all chunks."""
         if self._open_count >= self._open_chunks_max:
-            self._chunks = [tuple(chunk) for chunk in self._chunks]  # does not copy chunks that are tuples
+            close = _PackedKeys if self.packs_keys else tuple  # `tuple` does not copy a tuple
+            self._chunks = [chunk if type(chunk) is _PackedKeys else close(chunk) for chunk in self._chunks]
             self._open_count = 0
         self._open_count += 1
 

@@ -7,20 +7,30 @@ short result does not mean the end, as it does for the methods of `Store`. Only 
 from collections.abc import Sequence
 
 from storage.base import READ_BYTES, Kind, Store, candidates_of
+from storage.journal.store import JournalStore
+from storage.memory.store import MemoryStore
 from validator import Record
 
 
 class StoreReader:
-    """Every method but `key_of` may raise `StoreUnreadable`. With `bytes_max=None`, a read is not sliced."""
+    """Reads of records may raise `StoreUnreadable`. With `bytes_max=None`, a read is not sliced."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
+        self._journal = store if isinstance(store, JournalStore) else None
         self._candidates = candidates_of(store)
+
+    @property
+    def trouble(self) -> str:
+        """Why some records cannot be read, or ""."""
+        return self._journal.rows.trouble if self._journal else ""
 
     def page(
         self, after: bytes, wall_ms: int, count_max: int, bytes_max: int | None = READ_BYTES
     ) -> list[Record]:
         """Return a slice of `Store.page`."""
+        if self._journal and bytes_max is not None:
+            return self._journal.page(after, wall_ms, count_max, bytes_max)
         return self._store.page(after, wall_ms, count_max)
 
     def candidates(
@@ -34,8 +44,26 @@ class StoreReader:
         kinds: tuple[Kind, ...] = (),
         floor_ms: int = 0,
         bytes_max: int | None = READ_BYTES,
+        disk_prefixes: tuple[str, ...] | None = None,
     ) -> list[tuple[int, Record]]:
-        """Return a slice of the records that `Candidates` describes."""
+        """Return a slice of the records that `Candidates` describes.
+
+        Args:
+            disk_prefixes: read from the disk only records that may have one of them, so none for (). Records
+                in memory are returned all the same. It excludes `backwards`, `prefixes` or `kinds`.
+        """
+        if self._journal:
+            return self._journal.candidates(
+                seq,
+                wall_ms,
+                count_max,
+                backwards=backwards,
+                prefixes=prefixes,
+                kinds=kinds,
+                floor_ms=floor_ms,
+                bytes_max=bytes_max,
+                disk_prefixes=disk_prefixes,
+            )
         return self._candidates(
             seq, wall_ms, count_max, backwards=backwards, prefixes=prefixes, kinds=kinds, floor_ms=floor_ms
         )
@@ -44,16 +72,28 @@ class StoreReader:
         self, seqs: Sequence[int], wall_ms: int, bytes_max: int | None = READ_BYTES
     ) -> list[Record | None]:
         """Return the live record, or None, for each of the first sequence numbers, and at least for one."""
+        if isinstance(self._store, MemoryStore):
+            return self._store.by_seqs(seqs, wall_ms, bytes_max)
         return [self._by_seq(seq, wall_ms) for seq in seqs]
 
     def by_digests(
         self, digests: Sequence[bytes], wall_ms: int, bytes_max: int | None = READ_BYTES
     ) -> list[Record | None]:
         """Return the live record, or None, for each of the first digests, and at least for one."""
+        if self._journal:
+            return self._journal.by_digests(digests, wall_ms, bytes_max)
         return [self._store.by_digest(digest, wall_ms) for digest in digests]
+
+    def expire(self, wall_ms: int, count_max: int) -> list[Record]:
+        """Do a slice of `Store.expire`. It never raises, and only `next_end_ms` tells whether more is due."""
+        if self._journal:
+            return self._journal.expire(wall_ms, count_max, READ_BYTES)
+        return self._store.expire(wall_ms, count_max)
 
     def key_of(self, seq: int) -> bytes | None:
         """Return the key of a record that is held, even if it has expired. The journal is not read."""
+        if isinstance(self._store, MemoryStore):
+            return self._store.key_of(seq)
         record = self._by_seq(seq, 0)
         return None if record is None else record.key
 

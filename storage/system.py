@@ -14,6 +14,11 @@ from typing import NamedTuple
 # Whether file names must obey the rules of Windows.
 WINDOWS_NAMES = sys.platform == "win32"
 
+# SQLite's interface to the files of a database (https://www.sqlite.org/vfs.html). With `unix-excl`, the
+# connections of one process share the log's index on the heap, and other processes are locked out. Windows
+# has no such mode, and maps a file `-shm`. It allocates that file's space first, so a full disk is an error.
+SQLITE_VFS = "win32" if sys.platform == "win32" else "unix-excl"
+
 # On Windows a reader or a virus scanner can keep a file from being replaced or deleted for a moment.
 _BUSY_PAUSES_S = (0.01, 0.04, 0.15, 0.3, 0.5) if sys.platform == "win32" else ()
 

@@ -19,6 +19,9 @@ KEY_BYTES = 40
 # Unix milliseconds. Peer messages carry time stamps as signed 64-bit integers.
 TIME_STAMP_MAX = 2**63 - 1
 
+# Clients can neither write nor see these ids. A further prefix would hide records that they stored.
+RESERVED_PREFIXES = (".media/", ".later/")
+
 # The key uses SHA-256 because MD5 has known collisions (see tests/vectors.py).
 _HEADER = struct.Struct(">QIII")
 _TIME = struct.Struct(">Q")

@@ -139,14 +139,18 @@ class Outbox:
 
     def _gather_requested(self) -> None:
         digests = list(islice(self._requested, LOOKUP_RECORDS))
-        found = self._replica.lookup(digests)
+        records = self._replica.read_requested(digests)
+        if not records:
+            # The peer gets no answer for an unreadable record, and asks another node. After a `Gone`, it
+            # would believe that it has caught up.
+            del self._requested[digests[0]]
+        found = list(filter(None, records))
         left = {record.digest for record in found[self._found.add(found) :]}
-        for digest in digests:
+        for digest, record in zip(digests, records, strict=False):
             if digest not in left:
                 del self._requested[digest]
-        if len(found) < len(digests):
-            held = {record.digest for record in found}
-            self._gone += [digest for digest in digests if digest not in held]
+            if record is None:
+                self._gone.append(digest)
 
     def _gathered(self) -> list[bytes]:
         """Take the frames of the next response, if it is complete."""
@@ -192,11 +196,11 @@ class _Page:
         return self._batch.full or not self._more
 
     def gather(self, replica: Replica) -> None:
-        records = replica.page(self._last, LOOKUP_RECORDS)
+        records, more = replica.read_page(self._last, LOOKUP_RECORDS)
         added = self._batch.add(records)
         if added:
             self._last = records[added - 1].key
-        self._more = self._batch.full or len(records) == LOOKUP_RECORDS
+        self._more = self._batch.full or more
 
     def encoded(self) -> bytes:
         return encode(Page([wire_record(r) for r in self._batch.records], self._last, self._more))

@@ -431,8 +431,14 @@ class MemberOverlay:
         facts = [f for d in digests if (f := self._members.lookup(d)) is not None]
         return facts + self._replica.lookup([d for d in digests if not self._members.has(d)])
 
-    def page(self, after: bytes, count_max: int) -> list[Record]:
-        return self._replica.page(after, count_max)
+    def read_requested(self, digests: Sequence[bytes]) -> list[Record | None]:
+        records = self._replica.read_requested(digests)
+        return [
+            record or self._members.lookup(digest) for digest, record in zip(digests, records, strict=False)
+        ]
+
+    def read_page(self, after: bytes, count_max: int) -> tuple[list[Record], bool]:
+        return self._replica.read_page(after, count_max)
 
     def __len__(self) -> int:
         return len(self._replica)

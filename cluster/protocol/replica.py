@@ -32,16 +32,23 @@ class Admitted(msgspec.Struct):
 
 
 class Replica(Holdings, Protocol):
-    """The node's records, as the cluster sees them. `node` implements it, and no method blocks."""
+    """The node's records, as the cluster sees them. `node` implements it, and no method raises."""
 
     def admit(self, records: Sequence[WireRecord], peer: str) -> Admitted:
         """Validate, store and publish records. `peer` is the sender's node id in hex."""
         ...
 
     def lookup(self, digests: Sequence[bytes]) -> list[Record]:
-        """Return the live records among these, in the same order."""
+        """Return the live records among these that can be read, in the same order."""
         ...
 
-    def page(self, after: bytes, count_max: int) -> list[Record]:
-        """Return up to `count_max` records after the key `after`, in key order."""
+    def read_requested(self, digests: Sequence[bytes]) -> list[Record | None]:
+        """Return the live record, or None, for each of the first digests. A slow disk makes them few.
+
+        The list is empty if the first record is held but cannot be read.
+        """
+        ...
+
+    def read_page(self, after: bytes, count_max: int) -> tuple[list[Record], bool]:
+        """Return up to `count_max` records after the key `after`, in key order, and whether to read on."""
         ...

@@ -2,7 +2,6 @@
 
 from node.admission.pipeline import RUN_AHEAD_MS_MAX, TOTALS, Admission
 from node.admission.posts import (
-    RESERVED_PREFIXES,
     OwnRecord,
     PostedRecord,
     PostResult,
@@ -10,6 +9,7 @@ from node.admission.posts import (
     is_hidden,
     is_reserved,
 )
+from validator.record import RESERVED_PREFIXES
 
 __all__ = [
     "RESERVED_PREFIXES",

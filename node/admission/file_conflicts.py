@@ -19,7 +19,7 @@ from eventbus.log import Logger
 from node.admission.hooks import GuardedHooks
 from node.admission.posts import PostResult, Submission, is_reserved
 from node.names.new_id import make_id
-from storage import Store
+from storage import Store, StoreUnreadable
 from validator import Record
 from validator.label import label_error
 from validator.manifest import FILE_TYPE, manifest_of
@@ -66,7 +66,10 @@ class FileConflicts:
         for record in records:
             if record.label and _is_file(record) and get(_veto_of(record.id), wall_ms) is not None:
                 self._admission.store_tombstone(record, wall_ms)
-            held = get(record.id, wall_ms)
+            try:
+                held = get(record.id, wall_ms)
+            except StoreUnreadable:  # It is no file, because those stay in memory.
+                continue
             if held is not None and self._is_lost(held, record) and not self._save(held, wall_ms):
                 left_out.append(record)  # anti-entropy offers it again
         return [record for record in records if record not in left_out] if left_out else records

@@ -16,11 +16,12 @@ from eventbus import Event, EventBus, RecordRetracted, RecordStored, RecordSuper
 from node.admission.custom_validators import CustomValidators
 from node.admission.file_conflicts import FileConflicts, veto_id
 from node.admission.hooks import AdmissionHooks, GuardedHooks, HookFailed
-from node.admission.posts import RESERVED_PREFIXES, OwnRecord, PostedRecord, PostResult, Submission, is_hidden
+from node.admission.posts import OwnRecord, PostedRecord, PostResult, Submission, is_hidden
 from node.admission.series_order import SeriesOrder
 from node.inputs.duration import duration_s
 from node.names.new_id import new_id
 from storage import (
+    HolderUnreadable,
     IdTaken,
     Inserted,
     JournalBehind,
@@ -28,6 +29,7 @@ from storage import (
     MemoryStore,
     Store,
     StoreFull,
+    StoreUnreadable,
     durability_of,
 )
 from validator import (
@@ -44,6 +46,7 @@ from validator import (
     write_label,
 )
 from validator.manifest import FILE_TYPE
+from validator.record import RESERVED_PREFIXES
 from validator.series_note import note_id, note_text
 
 # Time stamps of posts rise strictly, so that even 1,000 in one millisecond keep their order. This bounds
@@ -51,6 +54,9 @@ from validator.series_note import note_id, note_text
 RUN_AHEAD_MS_MAX = 1_000
 
 _Answer = Inserted | IdTaken | StoreFull
+
+# These kinds of `StoreFull` are caused by the disk, and not by the limits.
+_DISK_REFUSALS = (JournalBehind, HolderUnreadable)
 
 TOTALS = (
     "accepted",
@@ -90,6 +96,7 @@ class Admission:
         self._store = store
         journal = durability_of(store)
         self._from_peer = journal.from_peer if isinstance(journal, JournalStore) else nullcontext
+        self._rows = journal.rows if isinstance(journal, JournalStore) else None
         self._chain = chain
         self._custom = custom or CustomValidators()
         self._ttl_ms = ttl_ms
@@ -152,8 +159,8 @@ class Admission:
         checked = self._storable(validated, ACCEPT if verdict.code == "bad-signature" else verdict, wall_ms)
         if isinstance(checked, Submission):
             return checked
-        if held := self._store.get(validated.id, wall_ms):
-            return self._held(held, validated)
+        if taken := self._id_taken(validated, wall_ms):
+            return taken
         store = self._store.statistics()
         if store.records - store.tombstones >= store.records_max:
             return self._not_stored(StoreFull("records", store.records_max), validated)
@@ -170,7 +177,10 @@ class Admission:
             return self._wrong_clock(error)
         if old_peer := self._old_peer():
             return self.refuse(_too_old(old_peer))
-        held = self._store.get(id, wall_ms)
+        try:
+            held = self._store.get(id, wall_ms)
+        except StoreUnreadable as unreadable:
+            return self._full("not-durable", f"{unreadable}; nothing was retracted")
         own_ms = self._stamps(1, wall_ms)[0]
         asked = (OwnRecord if own else PostedRecord)("", id, signature)
         # After a clock was set back, the time of the text can be too far in the future to be accepted.
@@ -227,7 +237,10 @@ class Admission:
 
     def holds(self, id: str, wall_ms: int) -> bool:
         """Whether the store has a record or a tombstone with this id."""
-        return self._store.get(id, wall_ms) is not None
+        try:
+            return self._store.get(id, wall_ms) is not None
+        except StoreUnreadable:
+            return True
 
     def store_own(self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int) -> Submission:
         """Sign and store a record that other nodes make too. Like theirs, it is taken if the disk fails."""
@@ -256,7 +269,11 @@ class Admission:
 
     def store_tombstone(self, text: Record, wall_ms: int) -> bool:
         """Store a tombstone for a text that this node need not hold. Return whether it is the first."""
-        held, signature = self._store.get(text.id, wall_ms), self._chain.sign(text.id, "", "")
+        try:
+            held = self._store.get(text.id, wall_ms)
+        except StoreUnreadable:  # It is no tombstone, because those stay in memory.
+            held = None
+        signature = self._chain.sign(text.id, "", "")
         if (held is not None and held.is_tombstone) or not isinstance(signature, str):
             return False
         tombstone = Record.of(text.id, "", signature, _not_before(text, wall_ms))
@@ -303,11 +320,18 @@ class Admission:
         if verdict.outcome is not Outcome.ACCEPT:
             return self.refuse(verdict)
         if error := self._store.trouble:
-            held = self._store.get(record.id, wall_ms)
-            if held is not None:
-                return self._held(held, record)
-            return self._full("not-durable", f"{error}; nothing was stored")
+            return self._id_taken(record, wall_ms) or self._full(
+                "not-durable", f"{error}; nothing was stored"
+            )
         return record
+
+    def _id_taken(self, record: Record, wall_ms: int) -> Submission | None:
+        """Return the response for the client if the store has a record with this id."""
+        try:
+            held = self._store.get(record.id, wall_ms)
+        except StoreUnreadable as error:
+            return self._not_stored(HolderUnreadable(error), record)
+        return None if held is None else self._held(held, record)
 
     def _make(
         self, posts: Sequence[PostedRecord], stamps: Sequence[int], wall_ms: int, *, tombstone: bool = False
@@ -382,7 +406,7 @@ class Admission:
             return self._held(answer.holder, record)
         # Two different codes, because a client can soon try again if the journal is behind. A full store
         # accepts records again only after others have expired.
-        code = "not-durable" if isinstance(answer, JournalBehind) else "store-full"
+        code = "not-durable" if isinstance(answer, _DISK_REFUSALS) else "store-full"
         return self._full(code, f"{answer}; nothing was stored")
 
     def admit(self, records: Sequence[WireRecord], peer: str, wall_ms: int) -> Admitted:
@@ -462,13 +486,15 @@ class Admission:
             self._known(record, admitted)
             return
         admitted.ignored.append(record.digest)
-        if isinstance(answer, IdTaken):  # the node keeps the record that already has this id
+        if isinstance(answer, IdTaken | HolderUnreadable):  # the node keeps the record that has this id
             self.totals["ignored"] += 1
         else:
             admitted.full = True
             self.totals["full"] += 1
 
     def _known(self, record: Record, admitted: Admitted) -> None:
+        if self._rows is not None:
+            self._rows.keep_copy(record)
         admitted.known.append(record.digest)
         self.totals["duplicate"] += 1
 
@@ -534,7 +560,7 @@ def _check_accepted(
 
 def _lacks_room(record: Record, answer: _Answer) -> bool:
     """Return whether a full store has refused a record with attributes."""
-    return bool(record.label) and isinstance(answer, StoreFull) and not isinstance(answer, JournalBehind)
+    return bool(record.label) and isinstance(answer, StoreFull) and not isinstance(answer, _DISK_REFUSALS)
 
 
 def _conflict(what: str, other_way: str = "") -> Verdict:

@@ -6,9 +6,7 @@ from typing import Annotated
 import msgspec
 
 from validator import ID_BYTES_MAX, Record, Verdict
-
-# Clients can neither write nor see these ids. A further prefix would hide records that they stored.
-RESERVED_PREFIXES = (".media/", ".later/")
+from validator.record import RESERVED_PREFIXES
 
 
 class PostResult(Enum):

@@ -20,7 +20,7 @@ from eventbus import Event, EventBus, PeerDown, PeerUp, RecordStored
 from eventbus.log import Logger
 from node.admission import Admission, is_hidden
 from node.system import suspended_s
-from storage import Inserted, Store, durability_of
+from storage import Inserted, Store, StoreReader, StoreUnreadable, durability_of
 from validator import FUTURE_MS_MAX, Record, key_bound
 
 _log = Logger("dayfly.node")
@@ -189,8 +189,13 @@ class ClockWatch:
             wall_ms = self.check().wall_ms
             if self._steady_since_s != steady_since_s:
                 return
+            try:
+                arrived = StoreReader(self._store).candidates(
+                    self._suspects[0].start - 1, wall_ms, PAGE_RECORDS
+                )
+            except StoreUnreadable:  # The suspects stay, so `run` tries again.
+                return
             span = self._suspects.pop(0)
-            arrived = self._store.arrivals(span.start - 1, wall_ms, PAGE_RECORDS)
             if arrived and (rest := range(arrived[-1][0] + 1, span.stop)):
                 self._suspects.insert(0, rest)
             yield [r for seq, r in arrived if seq in span and r.time_stamp >= wall_ms + FAR_AHEAD_MS], wall_ms
@@ -213,10 +218,13 @@ class ClockWatch:
     async def _restamp(self) -> None:
         """Replace suspects by copies stamped now, which win as the older ones."""
         count = 0
+        next_ms = 0
+        waiting = min(sum(map(len, self._suspects)), PAGE_RECORDS)
         for page, wall_ms in self._take_suspects():
             records = [record for record in page if not is_hidden(record)]
-            # Rising stamps keep the order of the records.
-            first_ms = wall_ms - len(records)
+            # Rising stamps keep the order of the records, also if the disk delivers them in short slices.
+            first_ms = min(next_ms or wall_ms - waiting, wall_ms - len(records))
+            next_ms = first_ms + len(records)
             copies = [
                 WireRecord(r.id, r.raw, r.signature, first_ms + n, r.label) for n, r in enumerate(records)
             ]

@@ -10,7 +10,15 @@ import trio
 from eventbus.log import Logger
 from node.settings.config import Config
 from node.settings.signing_keys import read_signature
-from storage import JournalReport, JournalStore, StoreLimits, StoreUnusable, open_store
+from storage import (
+    READ_BYTES,
+    JournalReport,
+    JournalStore,
+    StoreLimits,
+    StoreUnreadable,
+    StoreUnusable,
+    open_store,
+)
 from storage.data_dir import SIGNATURE_NAME, read_text, replace_file
 from validator import Outcome, SignatureValidator
 
@@ -45,8 +53,10 @@ async def open_journal(config: Config, data_dir: Path, wall_ms: int) -> JournalS
         # closed while the thread uses it.
         await trio.to_thread.run_sync(_keep_signature, store, signature, data_dir, wall_ms)
         await trio.lowlevel.checkpoint_if_cancelled()
-    except BaseException:  # also if the start is cancelled
+    except BaseException as error:  # also if the start is cancelled
         await close_journal(store, trio.current_time() + GIVE_UP_S)
+        if isinstance(error, StoreUnreadable):
+            raise StoreUnusable(f"the journal {error}") from error
         raise
     return store
 
@@ -76,7 +86,7 @@ def _keep_signature(store: JournalStore, signature: SignatureValidator, data_dir
 def _count_bad(store: JournalStore, signature: SignatureValidator, data_dir: Path, wall_ms: int) -> int:
     bad, done, after = 0, 0, b""
     progress, total = RestoreProgress(data_dir, "checking the signatures"), store.statistics().records
-    while records := store.page(after, wall_ms, CHECK_RECORDS):
+    while records := store.page(after, wall_ms, CHECK_RECORDS, READ_BYTES):
         progress(done, total)
         trio.from_thread.check_cancelled()
         bad += sum(signature.check(r, wall_ms).outcome is not Outcome.ACCEPT for r in records)

@@ -2,12 +2,13 @@
 
 from collections.abc import Callable, Sequence
 
+from cluster.protocol.codec import BATCH_BYTES
 from cluster.protocol.items import Items
 from cluster.protocol.messages import WireRecord
 from cluster.protocol.replica import Admitted
 from node.admission import Admission
 from node.replication.capacity import is_bulk, is_store_full
-from storage import Store, StoreReader
+from storage import JournalStore, Store, StoreReader, StoreUnreadable
 from validator import Record, key_bound
 
 
@@ -25,8 +26,29 @@ class StoreReplica:
 
     def lookup(self, digests: Sequence[bytes]) -> list[Record]:
         wall_ms = self.wall_ms()
-        by_digest = self._store.by_digest
-        return [record for d in digests if (record := by_digest(d, wall_ms)) is not None]
+        records: list[Record] = []
+        for digest in digests:
+            try:
+                record = self._store.by_digest(digest, wall_ms)
+            except StoreUnreadable:  # Anti-entropy makes up for the push.
+                continue
+            if record is not None:
+                records.append(record)
+        return records
+
+    def read_requested(self, digests: Sequence[bytes]) -> list[Record | None]:
+        try:
+            return self.reader.by_digests(digests, self.wall_ms(), BATCH_BYTES)
+        except StoreUnreadable:  # The unreadable record must not hold back the others, such as an alarm.
+            return self.read_requested(digests[:1]) if len(digests) > 1 else []
+
+    def read_page(self, after: bytes, count_max: int) -> tuple[list[Record], bool]:
+        try:
+            records = self.reader.page(after, self.wall_ms(), count_max, BATCH_BYTES)
+        except StoreUnreadable:  # The peer reconciles after the last page, and so learns what it still lacks.
+            return [], False
+        may_be_slice = bool(records) and isinstance(self._store, JournalStore)
+        return records, may_be_slice or len(records) == count_max
 
     def page(self, after: bytes, count_max: int, bytes_max: int | None = None) -> list[Record]:
         return self.reader.page(after, self.wall_ms(), count_max, bytes_max)
@@ -61,6 +83,9 @@ class StoreReplica:
         return [digest for digest in digests if digest not in bulk]
 
     def urgent_after(self, seq: int, count_max: int) -> tuple[list[bytes], int]:
-        arrived = self._store.arrivals(seq, self.wall_ms(), count_max)
+        try:
+            arrived = self.reader.candidates(seq, self.wall_ms(), count_max)
+        except StoreUnreadable:  # Alarms stay in memory.
+            arrived = self.reader.candidates(seq, self.wall_ms(), count_max, disk_prefixes=())
         last_seq = arrived[-1][0] if arrived else seq
         return [record.digest for _, record in arrived if not is_bulk(record)], last_seq

@@ -11,8 +11,8 @@ Durability rests on these settings of SQLite (https://www.sqlite.org/pragma.html
 
 - `journal_mode=WAL`: a transaction is either completely in the log or not at all.
 - `synchronous=FULL`: the log is synced after each commit, so the commit survives a power cut.
-- `locking_mode=EXCLUSIVE`, set before WAL: no other program can open the file, and SQLite maps no shared
-  memory, which could end the process on a full disk.
+- The VFS `unix-excl`: no other program can open the file, and SQLite maps no shared memory, which could end
+  the process on a full disk. See `system.SQLITE_VFS` for Windows.
 - `secure_delete=ON`: deleted content is overwritten with zeros.
 
 They do not help against a disk that confirms too early, or a file that is separated from its log
@@ -23,7 +23,7 @@ import contextlib
 import os
 import shutil
 import sqlite3
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import accumulate, islice, starmap
 from pathlib import Path
 from typing import NamedTuple
@@ -32,6 +32,7 @@ from urllib.parse import quote
 from storage import system
 from storage.data_dir import StoreUnusable, create_private, partial_of, remove_partial
 from storage.journal.places import assign, place_of
+from storage.memory.tables import Entry
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE, MANIFEST_CHARS_MAX
 from validator.record import plain_record
@@ -71,6 +72,9 @@ TRANSACTION_RECORDS_MAX = 1_000
 # Keeps the WAL at a few megabytes. A longer record gets a transaction of its own.
 TRANSACTION_CHARS_MAX = 4 * 1024 * 1024
 
+# Keys in one query. Each count is a statement of its own, and `sqlite3` caches 128 statements.
+LOOKUP_KEYS = 64
+
 # Kept free, because even a deletion must first write to the WAL. On a small disk, an eighth of it.
 RESERVE_BYTES = 32 * 1024 * 1024
 
@@ -90,12 +94,12 @@ class Ending(NamedTuple):
     chars: int
 
     @staticmethod
-    def of(record: Record, ttl_ms: int) -> "Ending":
-        return Ending(record.ends_at(ttl_ms), row_key(record), len(record.raw))
+    def of(record: Entry, ttl_ms: int) -> "Ending":
+        return Ending(record.ends_at(ttl_ms), row_key(record), record.size_bytes)
 
 
 class JournalFile:
-    """The journal's SQLite file, for one thread at a time.
+    """A connection to the journal's SQLite file, for one thread at a time.
 
     After any error, call `close`; the next use reopens the file.
     """
@@ -154,6 +158,23 @@ class JournalFile:
         # the write-ahead log of the new one.
         with contextlib.closing(cursor):
             yield from starmap(self._verified, cursor)
+
+    def lookup(self, keys: Iterable[bytes]) -> Generator[Record | None]:
+        """Yield the record for each row key, or None if its row is missing or damaged.
+
+        Rows are read as they are consumed. A caller that stops early must close the generator.
+        """
+        rest = iter(keys)
+        while some := list(islice(rest, LOOKUP_KEYS)):
+            # The left side of an outer join is always the outer loop, so the rows come in the order of the
+            # keys (https://www.sqlite.org/optoverview.html#order_of_tables_in_a_join).
+            values = ",".join(["(?)"] * len(some))
+            query = f"SELECT record.* FROM (VALUES {values}) LEFT JOIN record ON key = column1"  # noqa: S608
+            with contextlib.closing(self._connection.execute(query, some)) as cursor:
+                for key, row in zip(some, cursor, strict=False):
+                    if row[0] is not None and row[0] != key:
+                        raise JournalDamaged("the saved records are not in the right order")
+                    yield self._verified(*row)
 
     def places(self, keys: Sequence[bytes]) -> list[int | None]:
         """Return the saved place for each of these ascending row keys, or None."""
@@ -238,7 +259,9 @@ class JournalFile:
 
     def empty_log(self) -> None:
         """Truncate the WAL, which may still hold deleted texts. Takes 0.4 to 2 ms. Raises sqlite3.Error."""
-        self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+        ((is_busy, _, _),) = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+        if is_busy:
+            raise sqlite3.OperationalError("the write-ahead log is still being read")
 
     def close(self) -> None:
         if self._open is not None:
@@ -298,6 +321,20 @@ def create_journal(path: Path, records: Iterable[Record]) -> None:
     system.sync_directory(path.parent)
 
 
+def batches(records: Iterable[Record], count_max: int) -> Iterator[list[Record]]:
+    """Yield lists of records. A list ends at `count_max` records, or at `TRANSACTION_CHARS_MAX`."""
+    batch: list[Record] = []
+    chars = 0
+    for record in records:
+        batch.append(record)
+        chars += len(record.raw)
+        if len(batch) == count_max or chars >= TRANSACTION_CHARS_MAX:
+            yield batch
+            batch, chars = [], 0
+    if batch:
+        yield batch
+
+
 def _fill(path: Path, records: Iterable[Record]) -> None:
     with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as connection:
         connection.execute(f"PRAGMA page_size = {_PAGE_BYTES}")
@@ -307,8 +344,7 @@ def _fill(path: Path, records: Iterable[Record]) -> None:
         connection.execute(_TABLE)
         _set_version(connection, 1)
         connection.execute("BEGIN")
-        rest = iter(records)
-        while some := list(islice(rest, TRANSACTION_RECORDS_MAX)):
+        for some in batches(records, TRANSACTION_RECORDS_MAX):
             _insert(connection, some)
         connection.execute("COMMIT")
         connection.execute("PRAGMA locking_mode = EXCLUSIVE").fetchall()
@@ -316,17 +352,12 @@ def _fill(path: Path, records: Iterable[Record]) -> None:
 
 
 def _connect(path: Path) -> sqlite3.Connection:
-    """Open the journal's database.
-
-    Exclusive locking avoids SQLite's shared memory, with which a full disk could kill the process.
-    """
     # Without `mode=rw` SQLite would create an empty file if the journal is missing. `Path.as_uri` would
     # turn the server of a UNC path into an authority, which SQLite refuses.
-    uri = f"file:{quote(os.fsencode(path), safe='')}?mode=rw"
+    uri = f"file:{quote(os.fsencode(path), safe='')}?mode=rw&vfs={system.SQLITE_VFS}"
     connection = sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False, timeout=1.0)
     try:
         connection.execute("PRAGMA writable_schema = ON")  # needed to read a truncated file
-        connection.execute("PRAGMA locking_mode = EXCLUSIVE").fetchall()
         connection.execute("PRAGMA journal_mode = WAL").fetchall()
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA fullfsync = ON")  # macOS: also empty the drive's cache
@@ -338,7 +369,7 @@ def _connect(path: Path) -> sqlite3.Connection:
     return connection
 
 
-def row_key(record: Record) -> bytes:
+def row_key(record: Entry) -> bytes:
     """Return the key of a record's row.
 
     Unlike `Record.key` of a record with its own TTL, this does not depend on `--ttl`.

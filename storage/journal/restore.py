@@ -2,18 +2,20 @@
 
 Each row is checked against the digest in its key. If the file is damaged, the readable records are copied to
 a new journal, the old one is set aside, and peers supply the rest. They are then in order of time.
+
+Both work in batches, so a journal may be much larger than the memory.
 """
 
 import sqlite3
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing, suppress
-from itertools import islice, pairwise
+from itertools import pairwise
 from operator import lt
 
-from storage.base import IdTaken, StoreFull
+from storage.base import HolderUnreadable, IdTaken, Inserted
 from storage.data_dir import DataDir, StoreUnusable
 from storage.durability import JournalReport
-from storage.journal.file import Ending, JournalDamaged, JournalFile, create_journal, row_key
+from storage.journal.file import Ending, JournalDamaged, JournalFile, batches, create_journal, row_key
 from storage.journal.named_files import NamedFiles
 from storage.journal.places import ArrivalOrder
 from storage.memory.store import MemoryStore
@@ -47,26 +49,35 @@ OnProgress = Callable[[int, int], None]
 class Restorer:
     """Fills a store from the journal.
 
+    Args:
+        start_over: empties the store and closes its connection, before the file is replaced.
+
     Attributes:
-        replaced: rows that lost their id to another record.
-        over: records whose own, shorter TTL has run out.
-        left_out: rows with a shorter TTL that did not fit into the store.
+        replaced: the keys of rows that lost their id to another record.
+        endings: rows with a shorter TTL that has run out, or that did not fit into the store.
         files: the files that the rows name.
     """
 
     def __init__(
-        self, directory: DataDir, store: MemoryStore, ttl_ms: int, wall_ms: int, progress: OnProgress
+        self,
+        directory: DataDir,
+        store: MemoryStore,
+        ttl_ms: int,
+        wall_ms: int,
+        progress: OnProgress,
+        start_over: Callable[[], None],
     ) -> None:
         self.report = JournalReport(directory.journal)
-        self.replaced: list[Record] = []
-        self.over: list[Record] = []
-        self.left_out: list[Ending] = []
+        self.replaced: list[bytes] = []
+        self.endings: list[Ending] = []
         self.files = NamedFiles()
         self._directory = directory
         self._store = store
         self._ttl_ms = ttl_ms
         self._wall_ms = wall_ms
         self._progress = progress
+        self._start_over = start_over
+        self._living_from = key_bound(wall_ms - ttl_ms + 1)
 
     def open(self) -> JournalFile:
         """Load the records, and return the journal, created or repaired if needed. Raises StoreUnusable."""
@@ -74,17 +85,15 @@ class Restorer:
         try:
             self._finish_repair()
             try:
+                file.check()
+                self._read_expired(file)
                 self._read(file)
             except sqlite3.DatabaseError as exc:
                 if getattr(exc, "sqlite_errorcode", 0) & 0xFF in NOT_DAMAGE:  # without the extended code
                     raise
                 self.report.damage = str(exc)
-                self._rescue(file)
-                file.close()
-                self._replace()
-                file.check()  # opens the new file and so locks it
-                self._name_files(file)
-                file.continue_order()
+                self._replace(file)
+                self._read(file)
         except BaseException as exc:  # also after Ctrl-C
             file.close()
             if isinstance(exc, sqlite3.Error | OSError) and not isinstance(exc, StoreUnusable):
@@ -103,34 +112,30 @@ class Restorer:
         if self.report.damaged_path:
             self.report.damage = damage
 
-    def _read(self, file: JournalFile) -> None:
-        """Restore the records of the journal.
-
-        Raises sqlite3.DatabaseError if the journal is damaged or cannot be opened.
-        """
-        file.check()
-        living_from = key_bound(self._wall_ms - self._ttl_ms + 1)
-        self.report.expired, total = file.count(living_from)
-        self._progress(0, total)
-        with closing(file.records_under(PLAN_PREFIX, living_from)) as plans:
+    def _read_expired(self, file: JournalFile) -> None:
+        with closing(file.records_under(PLAN_PREFIX, self._living_from)) as plans:
             self.report.expired_plans += plans
-        with closing(file.records(b"", living_from, newest_first=True)) as rows:
+        with closing(file.records(b"", self._living_from, newest_first=True)) as rows:
             self.report.last_expired = _first_within(rows, LAST_EXPIRED_BYTES)[::-1]
+
+    def _read(self, file: JournalFile) -> None:
+        """Restore the records of the journal. Raises sqlite3.DatabaseError if it is damaged."""
+        self.report.expired, total = file.count(self._living_from)
+        self._progress(0, total)
         done = 0
-        last = living_from
-        order = ArrivalOrder()
-        with closing(file.records(living_from)) as rows:
-            while some := list(islice(rows, READ_ROWS)):
-                records = [record for record in some if record is not None]
+        last = self._living_from
+        order = ArrivalOrder(lambda keys: _intact(file.lookup(keys)))
+        with closing(file.records(last)) as rows:
+            for records in batches(_intact(rows), READ_ROWS):
                 keys = [last, *map(row_key, records)]
-                if len(records) < len(some):
-                    raise JournalDamaged("a saved record is damaged: it does not match its SHA-256")
                 if not all(map(lt, keys, keys[1:])):  # SQLite does not notice misplaced pages
                     raise JournalDamaged("the saved records are damaged: they are not in the right order")
-                self._offer(order.take(records, file.places(keys[1:])))
-                done, last = done + len(some), keys[-1]
+                for due in batches(order.take(records, file.places(keys[1:])), READ_ROWS):
+                    self._offer(due)
+                done, last = done + len(records), keys[-1]
                 self._progress(done, total)
-        self._offer(order.rest())
+        for due in batches(order.rest(), READ_ROWS):
+            self._offer(due)
         self._name_files(file)
         file.continue_order()
 
@@ -147,62 +152,78 @@ class Restorer:
         """
         over = [record for record in records if record.cut_ms and self._is_over(record)]
         if over:
-            self.over += over
+            self.endings += [Ending.of(record, self._ttl_ms) for record in over]
             self.report.expired_plans += filter(_is_plan, over)
             self.report.expired += len(over)
             records = [record for record in records if not self._is_over(record)]
         for record, result in zip(records, self._store.add_many(records, self._wall_ms), strict=True):
+            if isinstance(result, Inserted):
+                continue
             if isinstance(result, IdTaken):
-                self.replaced.append(record)
-            elif isinstance(result, StoreFull):
+                self.replaced.append(row_key(record))
+            elif isinstance(result, HolderUnreadable):
+                raise JournalDamaged(str(result))
+            else:
                 self.report.left_out += 1
                 self.report.expired_plans += filter(_is_plan, (record,))
                 if record.cut_ms:
-                    self.left_out.append(Ending.of(record, self._ttl_ms))
+                    self.endings.append(Ending.of(record, self._ttl_ms))
 
     def _is_over(self, record: Record) -> bool:
         return record.ends_at(self._ttl_ms) <= self._wall_ms
 
-    def _rescue(self, file: JournalFile) -> None:
+    def _rescue(self, file: JournalFile) -> Generator[Record]:
+        """Yield the live records that can still be read, most of them several times."""
+        try:
+            list(file.records(b"", b""))
+        except sqlite3.DatabaseError:  # SQLite can read nothing at all.
+            return
         oldest_ms = self._wall_ms - self._ttl_ms + 1
         bounds = [key_bound(oldest_ms + self._ttl_ms * n // RESCUE_SLICES) for n in range(RESCUE_SLICES)]
-        left_out = set[bytes]()
-        with suppress(sqlite3.DatabaseError):
-            list(file.records(b"", b""))  # fails if SQLite can read nothing at all
-            for begin, end in pairwise([*bounds, b"\xff"]):
-                # Read in both directions, because a damaged row can hide the rows after it.
-                for newest_first in (False, True):
-                    with suppress(sqlite3.DatabaseError):
-                        for record in file.records(begin, end, newest_first):
-                            # A page in a wrong place can also bring expired records.
-                            if record is None or self._is_over(record):
-                                self.report.expired_plans += filter(_is_plan, filter(None, (record,)))
-                                continue
-                            if isinstance(self._store.add_many([record], self._wall_ms)[0], StoreFull):
-                                left_out.add(record.digest)
-                self._progress(self._store.statistics().records, 0)
-        if left_out:
-            self.report.damage += (
-                f"; {len(left_out)} more records could be read but exceed the limits of the store, so "
-                "only the damaged file has them"
-            )
+        # One pass from the start also reaches rows that a search misses because a page above them is damaged.
+        yield from self._readable(file.records(self._living_from))
+        done = 0
+        for begin, end in pairwise([*bounds, b"\xff"]):
+            for record in self._readable(file.records(begin, end)):
+                done += 1
+                yield record
+            # A damaged row can hide the rows after it.
+            yield from self._readable(file.records(begin, end, newest_first=True))
+            self._progress(done, 0)
 
-    def _replace(self) -> None:
-        """Swap in a new journal with the records that are now in memory."""
-        held = self._store.statistics()
+    def _readable(self, rows: Generator[Record | None]) -> Iterator[Record]:
+        with suppress(sqlite3.DatabaseError), closing(rows):
+            for record in filter(None, rows):
+                if not self._is_over(record):  # A page in a wrong place can also bring expired records.
+                    yield record
+                elif _is_plan(record):
+                    self.report.expired_plans.append(record)
+
+    def _replace(self, file: JournalFile) -> None:
+        """Swap in a new journal with the readable records, and forget what was loaded from the old one."""
+        self._start_over()
         try:
-            create_journal(self._directory.restored, self._store.page(b"", self._wall_ms, held.records))
+            with closing(self._rescue(file)) as records:
+                create_journal(self._directory.restored, records)
         except (sqlite3.Error, OSError) as exc:
             raise StoreUnusable(
-                f"the journal {self._directory.journal} is damaged ({self.report.damage}), and a new one "
+                f"the journal {file.path} is damaged ({self.report.damage}), and a new one "
                 f"cannot be written in its folder: {exc}. "
-                f"The new one needs up to {held.bytes * 2 // 1_000_000 + 1} MB"
+                f"The new one needs up to {file.path.stat().st_size // 1_000_000 + 1} MB"
             ) from exc
+        file.close()
         self.report.damaged_path = self._directory.swap(self._wall_ms)
-        self.report.expired = self.report.left_out = 0
+        self.report.left_out = 0
         self.replaced.clear()
-        self.over.clear()
-        self.left_out.clear()
+        self.endings.clear()
+
+
+def _intact(rows: Generator[Record | None]) -> Iterator[Record]:
+    with closing(rows):
+        for record in rows:
+            if record is None:
+                raise JournalDamaged("a saved record is damaged: it does not match its SHA-256")
+            yield record
 
 
 def _first_within(rows: Iterable[Record | None], room: int) -> list[Record]:

@@ -1,4 +1,4 @@
-"""A `MemoryStore` that mirrors its changes to the journal.
+"""A `MemoryStore` that mirrors its changes to the journal, and evicts the records that are saved there.
 
 Insertion never waits for the disk: a thread writes behind it, and a post is acknowledged when `durable_seq`
 reaches its `commit_number`. While the disk fails, reads go on, clients are refused, and records from peers
@@ -9,6 +9,12 @@ Every other change is written at once.
 
 Expired rows are deleted by key range, after a grace for a wrong clock (see `Grace`). Rows with their own TTL,
 and those of files, are deleted by key.
+
+Beyond `StoreLimits.memory_bytes`, the earliest arrivals are evicted, and `Rows` reads them back. Invariants:
+
+1. Only a durable record is evicted, and the row of a live record is deleted only after its stub.
+2. What alarms, retractions and files depend on is pinned (`_must_stay`), so they need no readable disk.
+3. A record with a damaged row leaves the store. Anti-entropy then fetches it like any missing record.
 """
 
 import heapq
@@ -16,23 +22,36 @@ import time
 from collections.abc import Generator, Mapping
 from contextlib import contextmanager
 
-from storage.base import StoreFull, StoreLimits
+from storage.base import IdTaken, StoreFull, StoreLimits, StoreUnreadable
 from storage.data_dir import DataDir
 from storage.durability import Durability, JournalReport
-from storage.journal.file import Ending, row_key
+from storage.journal.file import Ending, JournalFile, row_key
 from storage.journal.grace import CLEAN_AFTER_S, Grace
 from storage.journal.restore import OnProgress, Restorer
+from storage.journal.rows import Rows
 from storage.journal.writer import JournalWriter
 from storage.memory.store import MemoryStore
+from storage.memory.stubs import Stub
+from storage.memory.tables import Entry
 from validator import Record, key_bound
 from validator.manifest import FILE_TYPE
-from validator.series import PLAN_PREFIX, START_PREFIX
+from validator.record import RESERVED_PREFIXES
+from validator.series import PLAN_PREFIX, START_PREFIX, is_notice, is_planned
 
 # Rows whose grace is over that one `expire` hands to the writer (about 15 ms).
 RELEASE_ROWS_MAX = 10_000
 
 # Between deletions by range, each of which costs a sync.
 CLEAN_EVERY_S = 60.0
+
+# The cache of evicted records gets this fraction of the memory, and the recent records get the rest.
+CACHE_PARTS = 16
+
+# An eviction frees this fraction more than it must, so that single posts share its fixed cost.
+SLACK_PARTS = 512
+
+# So many damaged records are remembered until they return. Anti-entropy also fetches the others.
+DAMAGED_MAX = 1_024
 
 
 class JournalBehind(StoreFull):
@@ -46,6 +65,9 @@ class JournalBehind(StoreFull):
 
 class JournalStore(MemoryStore):
     """The constructor loads the journal.
+
+    Attributes:
+        damaged_total: the live records that were dropped since the start, because their rows were damaged.
 
     Raises:
         StoreUnusable: the journal cannot be used.
@@ -62,27 +84,36 @@ class JournalStore(MemoryStore):
     ) -> None:
         self._directory = directory
         self._writer: JournalWriter | None = None  # no writer while the journal is read
-        self._replaced: list[Record] = []
+        self._replaced: list[bytes] = []  # row keys
+        self._lost: list[Stub] = []  # removed unread, but not yet returned by `take_lost`
+        self._damaged: dict[int, Stub] = {}  # by the hash of the id, until a record with that id arrives
+        self.damaged_total = 0
+        self._swept_ms = wall_ms  # the time of the latest `expire`
+        self._reading = JournalFile(directory.journal, ttl_ms)
+        # A heap of the rows that wait for the end of a grace. Only records from before the start or before a
+        # jump of the clock get here, so it grows with the load only while the clock is in dispute.
+        self._over: list[Ending] = []
         self._from_peer = False
         self._grace = Grace(time.monotonic(), wall_ms)
         self._clean_at_s = time.monotonic() + CLEAN_AFTER_S
         try:
             super().__init__(ttl_ms, limits)
-            restorer = Restorer(directory, self, ttl_ms, wall_ms, progress)
+            restorer = Restorer(directory, self, ttl_ms, wall_ms, progress, self._clear)
             with self.restoring():
                 file = restorer.open()  # about ten seconds for a million records
         except BaseException:  # also after Ctrl-C
+            self._reading.close()
             directory.release()
             raise
         self.report: JournalReport = restorer.report
         # These rows are not in the store, but a tombstone must erase their texts all the same.
         self._unloaded = {plan.id: row_key(plan) for plan in self.report.expired_plans if plan.raw}
-        self._writer = JournalWriter(file, durable_seq=self._seq, files=restorer.files)
-        self._writer.remove([row_key(record) for record in (*restorer.replaced, *self._replaced)])
+        self._writer = JournalWriter(
+            file, durable_seq=self._tables.seq, files=restorer.files, close_reader=self.rows.close
+        )
+        self._writer.remove(restorer.replaced + self._replaced)
         self._replaced.clear()
-        # A heap of the rows that wait for the end of a grace. Only records from before the start or before a
-        # jump of the clock get here, so it grows with the load only while the clock is in dispute.
-        self._over = [Ending.of(record, ttl_ms) for record in restorer.over] + restorer.left_out
+        self._over += restorer.endings
         heapq.heapify(self._over)
 
     @property
@@ -99,7 +130,7 @@ class JournalStore(MemoryStore):
         return self._writer
 
     def commit_number(self, record: Record) -> int:
-        seq = self._ids(record.id).get(record.id, 0)
+        seq = self._tables.ids_like(record.id).get(record.id, 0)
         return seq if seq > self.writer.durable_seq else 0
 
     @contextmanager
@@ -111,15 +142,37 @@ class JournalStore(MemoryStore):
         finally:
             self._from_peer = False
 
-    def expire(self, wall_ms: int, count_max: int) -> list[Record]:
-        expired = super().expire(wall_ms, count_max)
+    def expire(self, wall_ms: int, count_max: int, bytes_max: int | None = None) -> list[Record]:
+        self._swept_ms = wall_ms
+        expired = super().expire(wall_ms, count_max, bytes_max)
         now_s = time.monotonic()
         self._grace.read(now_s, wall_ms)
         self._remove_ended(expired, wall_ms)
-        if now_s >= self._clean_at_s and len(expired) < count_max:  # nothing is left to expire in memory
+        if now_s >= self._clean_at_s and len(expired) < count_max and not self._has_expired(wall_ms):
             self._clean_at_s = now_s + CLEAN_EVERY_S
             self.writer.remove_expired(key_bound(self._grace.sure_ms - self._ttl_ms + 1))
         return expired
+
+    def evict(self) -> int:
+        """Evict a few saved records if the store is above its memory, and return how many.
+
+        Insertions do this too, but cannot evict what is saved only after the last of them.
+        """
+        if self._tables.recent_bytes <= self._recent_bytes_max:
+            return 0
+        durable_seq = self._tables.seq if self._writer is None else self._writer.durable_seq
+        bytes_left = self._recent_bytes_max - self._recent_bytes_max // SLACK_PARTS
+        return self._tables.evict(durable_seq, bytes_left, _must_stay)
+
+    def take_lost(self) -> list[Stub]:
+        """Return, only once, the records that were removed without being read."""
+        lost, self._lost = self._lost, []
+        return lost
+
+    def damaged(self, wall_ms: int) -> list[bytes]:
+        """Return the digests of the live records that were dropped as damaged, and have not returned."""
+        self._damaged = {h: stub for h, stub in self._damaged.items() if not self._is_over(stub, wall_ms)}
+        return [stub.digest for stub in self._damaged.values()]
 
     def doubt_clock(self) -> None:
         self._grace.prolong(time.monotonic())
@@ -158,6 +211,57 @@ class JournalStore(MemoryStore):
 
     # --- called by MemoryStore --------------------------------------------------------------------------
 
+    def _clear(self) -> None:
+        super()._clear()
+        self._reading.close()
+        self._replaced.clear()
+        cache_bytes = self._limits.memory_bytes // CACHE_PARTS
+        self._recent_bytes_max = self._limits.memory_bytes - cache_bytes
+        self.rows = Rows(self._reading, cache_bytes)
+
+    def _load(self, entries: list[Entry], is_slice: bool) -> list[Record | None]:
+        if not self._tables.stubs.count:
+            return super()._load(entries, is_slice)
+        records = self.rows.load(entries, is_slice)
+        if not all(records):
+            for entry, record in zip(entries, records, strict=False):
+                if record is None and isinstance(entry, Stub) and self.has(entry.digest):
+                    self._drop_damaged(entry)
+        return records
+
+    def _drop_damaged(self, stub: Stub) -> None:
+        self._remove_unread(stub)
+        if self._is_over(stub, self._swept_ms):  # Its row may have been deleted for that reason.
+            return
+        self.damaged_total += 1
+        if len(self._damaged) < DAMAGED_MAX:
+            self._damaged[stub.id_hash] = stub
+        if self._writer is not None:  # A retraction could no longer find what is left of the text.
+            self._writer.remove([row_key(stub)])
+
+    def _remove_unread(self, stub: Stub) -> None:
+        super()._remove_unread(stub)
+        self._lost.append(stub)
+        if stub.cut_ms:
+            heapq.heappush(self._over, Ending.of(stub, self._ttl_ms))
+
+    def _remove(self, entry: Entry) -> None:
+        if self._tables.stubs.count:
+            self.rows.forget(entry.key)
+        super()._remove(entry)
+
+    def _resolve_conflict(self, record: Record, wall_ms: int, first_stays: bool) -> IdTaken | Record | None:
+        try:
+            return super()._resolve_conflict(record, wall_ms, first_stays)
+        except StoreUnreadable:
+            if first_stays or not record.is_tombstone or self._is_restoring:
+                raise
+        # A tombstone beats any text. If it were refused, the text would be served once the disk works again.
+        for entry in self._tables.by_id(record.id):
+            if isinstance(entry, Stub):
+                self._drop_damaged(entry)
+        return super()._resolve_conflict(record, wall_ms, first_stays)
+
     def _capacity_left(self) -> tuple[int, int]:
         records_left, bytes_left = super()._capacity_left()
         if self._writer is None:
@@ -172,7 +276,7 @@ class JournalStore(MemoryStore):
                 raise JournalBehind(self._writer)
         super()._ensure_capacity(record, loser, wall_ms)
         if loser is not None:
-            self._replaced.append(loser)
+            self._replaced.append(row_key(loser))
 
     def _insert(self, run: Mapping[int, Record], run_bytes: int) -> None:
         super()._insert(run, run_bytes)
@@ -186,8 +290,22 @@ class JournalStore(MemoryStore):
             # Remove old records only after the new one is written. Otherwise a crash between the two would
             # lose both.
             if self._replaced:
-                self._writer.remove([row_key(record) for record in self._replaced])
+                self._writer.remove(self._replaced)
                 self._replaced.clear()
+        if self._damaged:
+            for record in run.values():
+                self._damaged.pop(hash(record.id), None)
+        # To evict more than was inserted works off a backlog, without a long stall after a slow commit.
+        count = 2 * len(run)
+        while (count > 0 or self._is_restoring) and (evicted := self.evict()):
+            count -= evicted
+
+
+def _must_stay(record: Record) -> bool:
+    """Return whether this is a tombstone, a reserved record, a file, a notice or the message of a plan."""
+    if not record.raw or record.id.startswith(RESERVED_PREFIXES):
+        return True
+    return bool(record.label) and (FILE_TYPE in record.label or is_notice(record) or is_planned(record))
 
 
 def _own_may_wait(record: Record) -> bool:

@@ -17,7 +17,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from itertools import islice
 
-from storage.journal.file import TRANSACTION_CHARS_MAX, TRANSACTION_RECORDS_MAX, Ending, JournalFile, row_key
+from storage.journal.file import (
+    TRANSACTION_CHARS_MAX,
+    TRANSACTION_RECORDS_MAX,
+    Ending,
+    JournalFile,
+    batches,
+    row_key,
+)
 from storage.journal.named_files import NamedFiles
 from validator import Record
 
@@ -52,17 +59,25 @@ class JournalWriter:
     Args:
         durable_seq: the sequence number of the last record that is already in the file.
         files: the files that its rows name.
+        close_reader: closes the other connection to the file, from any thread.
 
     Attributes:
         on_change: called in the thread after each attempt to write. It must neither block nor raise.
         commits: successful transactions.
     """
 
-    def __init__(self, file: JournalFile, durable_seq: int = 0, files: NamedFiles | None = None) -> None:
+    def __init__(
+        self,
+        file: JournalFile,
+        durable_seq: int = 0,
+        files: NamedFiles | None = None,
+        close_reader: Callable[[], None] = lambda: None,
+    ) -> None:
         self.on_change: Callable[[], None] = lambda: None
         self.durable_seq = durable_seq
         self.commits = 0
         self._file = file
+        self._close_reader = close_reader
         # (seq, row key, record); None deletes the row.
         self._queue = deque[tuple[int, bytes, Record | None]]()
         self._urgent = 0
@@ -171,13 +186,13 @@ class JournalWriter:
             self._work.notify()
 
     def read(self, begin: bytes, count_max: int) -> list[Record]:
-        """Return the records in the file from this row key on; none if it is closed or cannot be read."""
+        """Return a batch of records from this row key on; none if the file is closed or cannot be read."""
         with self._file_lock:
             if self._closing.is_set():
                 return []
             try:
                 with closing(self._file.records(begin)) as rows:
-                    return list(islice((record for record in rows if record is not None), count_max))
+                    return next(batches(filter(None, rows), count_max), [])
             except (sqlite3.Error, OSError):
                 return []
 
@@ -188,8 +203,13 @@ class JournalWriter:
             self._work.notify()
         self._thread.join()
         with self._file_lock:
-            self._file.close()
+            self._close_file()
         return self.waiting
+
+    def _close_file(self) -> None:
+        """Close both connections. Only then does SQLite free the log, and find a disk that was remounted."""
+        self._close_reader()
+        self._file.close()
 
     def _run(self) -> None:
         try:
@@ -201,7 +221,7 @@ class JournalWriter:
                         self._error = ""
                     except (sqlite3.Error, OSError) as exc:
                         self._error = f"{self._file.path} cannot be written: {exc}"
-                        self._file.close()  # the next attempt opens the file again
+                        self._close_file()  # the next attempt opens the file again
                 self._begun_s = math.inf
                 self.on_change()
                 if self._error and self._closing.is_set():
@@ -247,7 +267,7 @@ class JournalWriter:
             self._file.commit((), list(sizes))
             self._log_dirty = True
         except sqlite3.Error as error:  # new records can be written nevertheless
-            self._file.close()
+            self._close_file()
             if isinstance(error, sqlite3.OperationalError):  # a full disk passes; a damaged page does not
                 with self._work:
                     self._ended.update(
@@ -269,7 +289,7 @@ class JournalWriter:
                 self._clean = self._file.clean(self._expired_below, self._removed)
             except sqlite3.Error:  # new records can be written nevertheless, even beside a damaged page
                 self._clean = False  # until the next `remove_expired`
-                self._file.close()
+                self._close_file()
         if self._ended_due_s() <= time.monotonic():
             self._delete_ended()
         with self._work:
@@ -313,4 +333,4 @@ class JournalWriter:
                 self._file.empty_log()
                 self._log_dirty = False
             except sqlite3.Error:  # new records can be written nevertheless
-                self._file.close()
+                self._close_file()

@@ -8,6 +8,7 @@ from collections import Counter
 from typing import Final
 
 from storage.base import StoreLimits
+from storage.memory.tables import Entry
 from validator import Record
 
 # Each part holds this fraction of the store's limits, but no less than the two minimums.
@@ -51,7 +52,7 @@ class AlarmRoom:
         if loser.key in self._parts:
             self._add(winner, self._parts[loser.key])
 
-    def discard(self, record: Record) -> None:
+    def discard(self, record: Entry) -> None:
         part = self._parts.pop(record.key, None)
         if part is not None:
             self._count(part, -1, -record.size_bytes)

@@ -66,6 +66,13 @@ class ArrivalLog:
                 self._delete(left + 1)
                 return
 
+    def remove_until(self, seq: int) -> None:
+        """Remove all records up to and including `seq`."""
+        while self._segments and next(reversed(self._segments[0])) <= seq:
+            self._delete(0)
+        if self._segments:
+            self._segments[0] = {n: record for n, record in self._segments[0].items() if n > seq}
+
     def after(self, seq: int, floor_ms: int = 0) -> Iterator[tuple[int, Record]]:
         """Yield the records after `seq`, and skip segments that are wholly older than `floor_ms`.
 

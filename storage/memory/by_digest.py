@@ -20,6 +20,7 @@ _NUMBER_MASK = 2**60 - 1
 class DigestTable:
     def __init__(self, hash_of: Callable[[bytes], int] = hash) -> None:
         self._hash_of = hash_of
+        # The high bits of a number choose its shard, because each dict itself uses the low bits.
         self._shards: list[dict[int, Record]] = [{} for _ in range(SHARDS)]
 
     def get(self, digest: bytes) -> Record | None:
@@ -40,15 +41,12 @@ class DigestTable:
 
     def remove(self, record: Record) -> None:
         """Remove a record, which must be present."""
-        number = self._hash_of(record.key[8:]) & _NUMBER_MASK
-        while self._shard(number)[number].key != record.key:
+        shards, number = self._shards, self._hash_of(record.key[8:]) & _NUMBER_MASK
+        while (shard := shards[(number >> 24) % SHARDS])[number].key != record.key:
             number += 1
-        del self._shard(number)[number]
+        del shard[number]
         # Reinsert the rest of the probe run, or `get` would stop at the gap.
-        while (follower := self._shard(number + 1).pop(number + 1, None)) is not None:
+        number += 1
+        while (follower := shards[(number >> 24) % SHARDS].pop(number, None)) is not None:
             self.add(follower)
             number += 1
-
-    def _shard(self, number: int) -> dict[int, Record]:
-        # By the high bits, because each dict itself uses the low bits.
-        return self._shards[(number >> 24) % SHARDS]

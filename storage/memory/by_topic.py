@@ -19,6 +19,7 @@ SEGMENT_NUMBERS_MAX = 1024
 
 # Arithmetic is fastest on ints of up to 30 bits. The highest 8 are the tag.
 _CODE_MASK = 2**30 - 1
+_NO_TOPIC = -1
 
 
 class SeqList:
@@ -91,9 +92,10 @@ class TopicIndex:
             else:
                 buckets[code & mask].append(seq, code >> 22)
 
-    def remove(self, id: str, seq: int) -> None:
-        """Remove a record, which must be present."""
-        self._buckets[_place(id)[0]].remove(seq)
+    def remove(self, code: int, seq: int) -> None:
+        """Remove a record that was given to `extend`, by its `topic_code`."""
+        if code != _NO_TOPIC:
+            self._buckets[code & (BUCKETS - 1)].remove(seq)
 
     def lists(self, prefixes: tuple[str, ...]) -> list[tuple[SeqList, int]]:
         """Return disjoint (list, tag) pairs that cover all ids with these prefixes, which have a slash."""
@@ -101,6 +103,12 @@ class TopicIndex:
         return [(self._buckets[bucket], tag) for bucket, tag in places if bucket in self._buckets]
 
 
+def topic_code(id: str) -> int:
+    """Return a hash of the id's topic that fits into a signed 32-bit integer."""
+    topic, slash, _ = id.partition("/")
+    return hash(topic) & _CODE_MASK if slash else _NO_TOPIC
+
+
 def _place(id: str) -> tuple[int, int]:
-    code = hash(id.partition("/")[0]) & _CODE_MASK
+    code = topic_code(id)
     return code & (BUCKETS - 1), code >> 22

@@ -1,29 +1,42 @@
-"""The in-memory `Store`. The garbage collector can skip its tables, so pauses stay short at 10^6 records."""
+"""The rules of a `Store`: conflicts, limits and expiry, over the tables in memory.
+
+A `MemoryStore` itself evicts nothing. `JournalStore` does, and overrides `_load` to read the records back.
+Methods with a `bytes_max` read one slice, as `StoreReader` describes, or everything if it is None.
+"""
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import contextmanager
-from heapq import merge
-from itertools import groupby
-from typing import get_args
+from itertools import islice, tee
+from typing import TypeVar, cast
 
-from storage.base import IdTaken, Inserted, Kind, StoreFull, StoreLimits, StoreStatistics
+from storage.base import (
+    HolderUnreadable,
+    IdTaken,
+    Inserted,
+    Kind,
+    StoreFull,
+    StoreLimits,
+    StoreStatistics,
+    StoreUnreadable,
+)
 from storage.durability import Durability
-from storage.index import Index, IndexWindow
+from storage.index import IndexWindow
 from storage.memory.alarm_room import RESTORED, AlarmRoom
-from storage.memory.arrivals import ArrivalLog
-from storage.memory.by_digest import SHARDS, DigestTable
-from storage.memory.by_topic import SeqList, TopicIndex
+from storage.memory.by_digest import SHARDS
+from storage.memory.stubs import Stub
+from storage.memory.tables import Entry, Tables
 from storage.sums import TIME_BYTES
 from validator import ExtendedRecord, Record
-from validator.manifest import FILE_TYPE
-from validator.series import NOTIFY_PREFIX, follows_from_plan, has_series, may_be_alarm
+from validator.series import NOTIFY_PREFIX, follows_from_plan, may_be_alarm
 
 # Tombstones may exceed the limits by 1/16. Otherwise a full node would forget retractions. So may
 # what follows from an accepted plan, or it would stay silent when an alarm is due, and so may the notes of
 # forwarding, or alerts would be repeated. The records in the `AlarmRoom` take nothing from this reserve.
 RESERVE_PARTS = 16
+
+_Found = TypeVar("_Found", bound=Entry | None)
 
 
 class MemoryStore:
@@ -34,21 +47,15 @@ class MemoryStore:
             raise ValueError(f"ttl_ms {ttl_ms} is less than 1")
         self._ttl_ms = ttl_ms
         self._limits = limits or StoreLimits()
-        self._by_digest = DigestTable()
-        self._seq_by_id: list[dict[str, int]] = [{} for _ in range(SHARDS)]
-        self._index = Index()
-        self._log = ArrivalLog()
-        self._by_topic = TopicIndex()
-        self._by_kind: dict[Kind, SeqList] = {kind: SeqList() for kind in get_args(Kind)}
         self._dropped = deque[Record]()  # expired and removed, but not yet returned by `expire`
-        self._bytes = 0
-        self._tombstones = 0
-        self._extended = 0
-        self._seq = 0
-        self.alarm_room = AlarmRoom(self._limits)
         self._part_of: Callable[[Record], str | None] | None = None  # set during `add_with_alarms`
-        # While the store is `restoring`: the records that may have been taken beyond its limits.
         self._is_restoring = False
+        self._clear()
+
+    def _clear(self) -> None:
+        self._tables = Tables(self._limits.records_max)
+        self.alarm_room = AlarmRoom(self._limits)
+        # While the store is `restoring`: the records that may have been taken beyond its limits.
         self._exempt_records = self._exempt_bytes = 0
 
     @property
@@ -81,11 +88,12 @@ class MemoryStore:
         run: dict[int, Record] = {}  # by seq
         run_bytes = 0
         records_left, bytes_left = self._capacity_left()
-        shards = self._seq_by_id
+        shards, stubs = self._tables.ids, self._tables.stubs
         for record in records:
             id, size_bytes, loser = record.id, record.size_bytes, None
-            ids = shards[(hash(id) >> 24) % SHARDS]  # as `_ids` does, but faster
-            if id in ids or len(run) >= records_left or run_bytes + size_bytes > bytes_left:
+            ids = shards[(hash(id) >> 24) % SHARDS]  # as `ids_like` does, but faster
+            may_be_taken = id in ids or (stubs.count and stubs.ids.find(hash(id)))
+            if may_be_taken or len(run) >= records_left or run_bytes + size_bytes > bytes_left:
                 self._insert(run, run_bytes)  # `record` may have the same id as one of them
                 run, run_bytes = {}, 0
                 found: IdTaken | StoreFull | Record | None
@@ -93,12 +101,14 @@ class MemoryStore:
                     found = self._resolve_conflict(record, wall_ms, first_stays)
                 except StoreFull as full:
                     found = full.with_traceback(None)  # no reference cycle with `results`
+                except StoreUnreadable as error:
+                    found = HolderUnreadable(error)
                 records_left, bytes_left = self._capacity_left()
                 if isinstance(found, IdTaken | StoreFull):
                     results.append(found)
                     continue
                 loser = found
-            seq = self._seq + len(run) + 1
+            seq = self._tables.seq + len(run) + 1
             ids[id], run[seq] = seq, record
             run_bytes += size_bytes
             results.append(Inserted(seq, loser))
@@ -133,28 +143,56 @@ class MemoryStore:
             self._is_restoring = False
 
     def get(self, id: str, wall_ms: int) -> Record | None:
-        record = self._holder(id)
-        return None if record is None or self._is_over(record, wall_ms) else record
+        for entry in self._tables.by_id(id):
+            if not self._is_over(entry, wall_ms) and (record := self._load_one(entry)) and record.id == id:
+                return record
+        return None
 
     def by_digest(self, digest: bytes, wall_ms: int) -> Record | None:
-        record = self._by_digest.get(digest)
-        return None if record is None or self._is_over(record, wall_ms) else record
+        entry = self._tables.by_digest(digest)
+        if entry is None or entry.ends_at(self._ttl_ms) <= wall_ms:
+            return None
+        return self._load_one(entry)
+
+    def by_digests(
+        self, digests: Sequence[bytes], wall_ms: int, bytes_max: int | None
+    ) -> list[Record | None]:
+        return self._load_live(map(self._tables.by_digest, digests), wall_ms, bytes_max)
+
+    def by_seqs(self, seqs: Sequence[int], wall_ms: int, bytes_max: int | None) -> list[Record | None]:
+        return self._load_live(map(self._tables.by_seq, seqs), wall_ms, bytes_max)
+
+    def key_of(self, seq: int) -> bytes | None:
+        entry = self._tables.by_seq(seq)
+        return None if entry is None else entry.key
 
     def has(self, digest: bytes) -> bool:
-        return self._by_digest.get(digest) is not None
+        return self._tables.by_digest(digest) is not None
 
-    def expire(self, wall_ms: int, count_max: int) -> list[Record]:
+    def expire(self, wall_ms: int, count_max: int, bytes_max: int | None = None) -> list[Record]:
         expired: list[Record] = []
         while self._dropped and len(expired) < count_max:
             record = self._dropped.popleft()
             # If the clock was set back, a removed record may be in the store again. It has not expired then.
             if not self.has(record.digest):
                 expired.append(record)
-        return expired + self._drop_over(wall_ms, count_max - len(expired))
+        while len(expired) < count_max and self._has_expired(wall_ms):
+            expired += self._drop_over(wall_ms, count_max - len(expired), bytes_max)
+            if bytes_max is not None:
+                break
+        return expired
 
-    def page(self, after: bytes, wall_ms: int, count_max: int) -> list[Record]:
-        keys = self._index.after(max(after, self._living_from(wall_ms)), count_max)
-        return self._records(keys)
+    def page(self, after: bytes, wall_ms: int, count_max: int, bytes_max: int | None = None) -> list[Record]:
+        after = max(after, self._living_from(wall_ms))
+        found: list[Record] = []
+        # A further round is needed only to make up for damaged rows.
+        while keys := self._tables.keys.after(after, count_max - len(found)):
+            records = self._load(self._within(self._tables.by_keys(keys), bytes_max), bytes_max is not None)
+            found += filter(None, records)
+            if found and bytes_max is not None:
+                break
+            after = keys[len(records) - 1]
+        return found
 
     def arrivals(
         self, seq: int, wall_ms: int, count_max: int, *, backwards: bool = False
@@ -171,93 +209,136 @@ class MemoryStore:
         prefixes: tuple[str, ...] = (),
         kinds: tuple[Kind, ...] = (),
         floor_ms: int = 0,
+        bytes_max: int | None = None,
+        disk_prefixes: tuple[str, ...] | None = None,
     ) -> list[tuple[int, Record]]:
-        """Return the records that `Candidates` describes. Prefixes help only if each has a slash."""
+        """Return the records that `Candidates` and `StoreReader.candidates` describe."""
         found: list[tuple[int, Record]] = []
         if count_max < 1:
             return found
         # To compare keys takes half as long as to call `_is_over` for each record (measured).
         oldest = self._living_from(wall_ms)
-        if seq >= self._seq - 1 and not backwards:  # most readers lack only the newest record
-            newest = self._log.get(seq + 1)
+        tables = self._tables
+        # Most readers lack only the newest record.
+        if seq >= tables.seq - 1 and not backwards and not isinstance(newest := tables.by_seq(seq + 1), Stub):
             return [(seq + 1, newest)] if newest is not None and newest.key >= oldest else found
-        if kinds:
-            entries = self._listed([(self._by_kind[kind], 0) for kind in kinds], seq, backwards, floor_ms)
-        elif prefixes and all("/" in prefix for prefix in prefixes):
-            entries = self._listed(self._by_topic.lists(prefixes), seq, backwards, floor_ms)
-        else:
-            entries = self._log.before(seq, floor_ms) if backwards else self._log.after(seq, floor_ms)
-        for entry in entries:
-            if entry[1].key >= oldest:
-                found.append(entry)
-                if len(found) == count_max:
-                    break
-        return found
+        while True:  # A further round is needed only to make up for damaged rows.
+            if disk_prefixes is not None:
+                arrived = tables.in_memory_or_under(disk_prefixes, seq, floor_ms)
+            else:
+                arrived = tables.arrivals(seq, backwards, prefixes, kinds, floor_ms)
+            live = islice((pair for pair in arrived if pair[1].key >= oldest), count_max - len(found))
+            if not tables.stubs.count:
+                return found + cast("list[tuple[int, Record]]", list(live))
+            for_entries, for_seqs = tee(live)
+            entries = self._within((entry for _, entry in for_entries), bytes_max)
+            seqs = [number for number, _ in islice(for_seqs, len(entries))]
+            records = self._load(entries, bytes_max is not None)
+            found += [(number, record) for number, record in zip(seqs, records, strict=False) if record]
+            if all(records) or (found and bytes_max is not None):
+                return found
+            seq = seqs[len(records) - 1]
 
     def window(self, lower: bytes, upper: bytes) -> IndexWindow:
-        return self._index.window(lower, upper)
+        return self._tables.keys.window(lower, upper)
 
     def statistics(self) -> StoreStatistics:
-        first = self._index.first()
+        first = self._tables.keys.first()
         return StoreStatistics(
-            records=len(self._index),
-            withdrawals=self._tombstones,
-            special=self._extended,
-            bytes=self._bytes,
+            records=len(self._tables.keys),
+            withdrawals=self._tables.tombstones,
+            special=self._tables.extended,
+            bytes=self._tables.size_bytes,
             records_max=self._limits.records_max,
             bytes_max=self._limits.bytes_max,
             next_end_ms=None if first is None else int.from_bytes(first[:TIME_BYTES], "big") + self._ttl_ms,
-            seq=self._seq,
+            seq=self._tables.seq,
         )
 
     def close(self) -> None:
         """Do nothing: there is nothing to close."""
 
-    def _listed(
-        self, lists: list[tuple[SeqList, int]], seq: int, backwards: bool, floor_ms: int
-    ) -> Iterator[tuple[int, Record]]:
-        old_seq = self._log.older_until(floor_ms) if floor_ms else 0
-        runs = [
-            seqs.before(seq, tag) if backwards else seqs.after(max(seq, old_seq), tag) for seqs, tag in lists
-        ]
-        # A record may be of two kinds.
-        numbers = runs[0] if len(runs) == 1 else (n for n, _ in groupby(merge(*runs, reverse=backwards)))
-        for number in numbers:
-            if number <= old_seq:
-                return
-            record = self._log.get(number)
-            assert record is not None  # `_remove` keeps the lists exact
-            yield number, record
+    # --- reading evicted records ------------------------------------------------------------------------
 
-    def _is_over(self, record: Record, wall_ms: int) -> bool:
-        return record.ends_at(self._ttl_ms) <= wall_ms
+    def _load(self, entries: list[Entry], is_slice: bool) -> list[Record | None]:
+        """Return the record of each entry, or None for one that was damaged and has now been removed.
 
-    def _drop_over(self, wall_ms: int, count_max: int) -> list[Record]:
-        keys = self._index.after(b"", count_max)
-        over = self._records(keys[: bisect_left(keys, self._living_from(wall_ms))])
-        for record in over:
-            self._remove(record)
-        return over
+        A slice may cover only the first entries, but covers at least one. Raises StoreUnreadable.
+        """
+        return cast("list[Record | None]", entries)
+
+    def _load_one(self, entry: Entry) -> Record | None:
+        return entry if isinstance(entry, Record) else self._load([entry], False)[0]
+
+    def _load_live(
+        self, entries: Iterable[Entry | None], wall_ms: int, bytes_max: int | None
+    ) -> list[Record | None]:
+        oldest = self._living_from(wall_ms)
+        asked = self._within(
+            (entry if entry and entry.key >= oldest else None for entry in entries), bytes_max
+        )
+        loaded = deque(self._load([entry for entry in asked if entry], bytes_max is not None))
+        records: list[Record | None] = []
+        for entry in asked:
+            if entry and not loaded:
+                break
+            records.append(loaded.popleft() if entry else None)
+        return records
+
+    def _within(self, entries: Iterable[_Found], bytes_max: int | None) -> list[_Found]:
+        """Return the first entries, up to the one with which the evicted records reach `bytes_max`."""
+        if bytes_max is None or not self._tables.stubs.count:
+            return list(entries)
+        taken: list[_Found] = []
+        for entry in entries:
+            taken.append(entry)
+            if isinstance(entry, Stub):
+                bytes_max -= entry.size_bytes
+                if bytes_max <= 0:
+                    break
+        return taken
+
+    # --- expiry -----------------------------------------------------------------------------------------
+
+    def _is_over(self, entry: Entry, wall_ms: int) -> bool:
+        return entry.ends_at(self._ttl_ms) <= wall_ms
+
+    def _has_expired(self, wall_ms: int) -> bool:
+        first = self._tables.keys.first()
+        return first is not None and first < self._living_from(wall_ms)
+
+    def _drop_over(self, wall_ms: int, count_max: int, bytes_max: int | None = None) -> list[Record]:
+        keys = self._tables.keys.after(b"", count_max)
+        over = self._tables.by_keys(keys[: bisect_left(keys, self._living_from(wall_ms))])
+        return self._drop(self._within(over, bytes_max), bytes_max is not None)
+
+    def _drop(self, entries: list[Entry], is_slice: bool) -> list[Record]:
+        """Remove expired records, or a slice of them. Return those that could be read."""
+        try:
+            records = self._load(entries, is_slice)
+        except StoreUnreadable:
+            records = [entry if isinstance(entry, Record) else None for entry in entries]
+            for entry in entries:
+                if isinstance(entry, Stub):
+                    self._remove_unread(entry)
+        for entry, record in zip(entries, records, strict=False):
+            if record is not None:
+                self._remove(entry)
+        return list(filter(None, records))
 
     def _living_from(self, wall_ms: int) -> bytes:
         """Return the lower bound of live keys."""
         return max(wall_ms - self._ttl_ms + 1, 0).to_bytes(TIME_BYTES, "big")
 
-    def _records(self, keys: list[bytes]) -> list[Record]:
-        found = map(self._by_digest.get, [key[TIME_BYTES:] for key in keys])
-        return [record for record in found if record is not None]  # the index has no key without a record
-
-    def _holder(self, id: str) -> Record | None:
-        seq = self._ids(id).get(id)
-        return None if seq is None else self._log.get(seq)
+    # --- conflicts and limits ---------------------------------------------------------------------------
 
     def _resolve_conflict(self, record: Record, wall_ms: int, first_stays: bool) -> IdTaken | Record | None:
         """Free the id and the space for `record`. Return the replaced record, or `IdTaken` if it stays."""
-        loser = self._holder(record.id)
-        if loser is not None and self._is_over(loser, wall_ms):
-            self._remove(loser)
-            self._dropped.append(loser)
-            loser = None
+        loser = self.get(record.id, wall_ms)
+        if loser is None:
+            for entry in self._tables.by_id(record.id):
+                if self._is_over(entry, wall_ms):
+                    self._dropped += self._drop([entry], False)
         if loser is not None and (first_stays or _stays(loser, record)):
             return IdTaken(loser)
         self._ensure_capacity(record, loser, wall_ms)
@@ -268,10 +349,12 @@ class MemoryStore:
 
     def _capacity_left(self) -> tuple[int, int]:
         """Return (records, bytes)."""
-        return self._limits.records_max - len(self._index), self._limits.bytes_max - self._bytes
+        return self._limits.records_max - len(
+            self._tables.keys
+        ), self._limits.bytes_max - self._tables.size_bytes
 
     def _ensure_capacity(self, record: Record, loser: Record | None, wall_ms: int) -> None:
-        """Evict expired records until `record` fits, or raise `StoreFull`."""
+        """Remove expired records until `record` fits, or raise `StoreFull`."""
         size_bytes = record.size_bytes
         if size_bytes > self._limits.bytes_max:
             raise StoreFull("bytes", self._limits.bytes_max)
@@ -282,18 +365,17 @@ class MemoryStore:
             new_records, new_bytes = 0, size_bytes - loser.size_bytes
         while True:
             records_max, bytes_max = self._limits_for(record)
-            if new_records > 0 and len(self._index) + new_records > records_max:
+            if new_records > 0 and len(self._tables.keys) + new_records > records_max:
                 full = StoreFull("records", records_max)
-            elif new_bytes > 0 and self._bytes + new_bytes > bytes_max:
+            elif new_bytes > 0 and self._tables.size_bytes + new_bytes > bytes_max:
                 full = StoreFull("bytes", bytes_max)
             else:
                 return
-            over = self._drop_over(wall_ms, 1)
-            if not over:
+            if not self._has_expired(wall_ms):
                 if self._part_of is not None and self.alarm_room.take(record, self._part_of(record)):
                     return
                 raise full
-            self._dropped += over
+            self._dropped += self._drop_over(wall_ms, 1)
 
     def _limits_for(self, record: Record) -> tuple[int, int]:
         """Return how many records and bytes the store may hold with this record."""
@@ -310,26 +392,7 @@ class MemoryStore:
     def _insert(self, run: Mapping[int, Record], run_bytes: int) -> None:
         if not run:
             return
-        self._by_digest.add(*run.values())
-        keys: list[bytes] = []
-        has_topics = False
-        for record in run.values():
-            keys.append(record.key)
-            if "/" in record.id:
-                has_topics = True
-            if type(record) is ExtendedRecord:
-                self._extended += 1
-                if record.is_tombstone:
-                    self._tombstones += 1
-                self._log.has_short_ttls |= record.cut_ms > 0
-                for kind in _kinds(record):
-                    self._by_kind[kind].append(self._seq + len(keys))
-        if has_topics:
-            self._by_topic.extend(run)
-        self._index.extend(keys)
-        self._log.extend(run)
-        self._bytes += run_bytes
-        self._seq += len(run)
+        self._tables.extend(run, run_bytes)
         if self._is_restoring:
             self._count_restored(run.values())
 
@@ -345,40 +408,18 @@ class MemoryStore:
             self._exempt_records += 1
             self._exempt_bytes += record.size_bytes
 
-    def _remove(self, record: Record) -> None:
-        self._by_digest.remove(record)
+    def _remove(self, entry: Entry) -> None:
         if self.alarm_room.records:
-            self.alarm_room.discard(record)
-        seq = self._ids(record.id).pop(record.id)
-        self._log.remove(seq)
-        if "/" in record.id:
-            self._by_topic.remove(record.id, seq)
-        self._index.discard(record.key)
-        self._bytes -= record.size_bytes
-        if isinstance(record, ExtendedRecord):
-            self._extended -= 1
-            if record.is_tombstone:
-                self._tombstones -= 1
-            for kind in _kinds(record):
-                self._by_kind[kind].remove(seq)
+            self.alarm_room.discard(entry)
+        self._tables.remove(entry)
 
-    def _ids(self, id: str) -> dict[str, int]:
-        # By the high bits, because each dict itself uses the low bits.
-        return self._seq_by_id[(hash(id) >> 24) % SHARDS]
+    def _remove_unread(self, stub: Stub) -> None:
+        """Remove a record that no method can return, because its row is damaged or unreadable."""
+        self._remove(stub)
 
 
 def _may_use_reserve(record: Record) -> bool:
     return record.is_tombstone or follows_from_plan(record) or record.id.startswith(NOTIFY_PREFIX)
-
-
-def _kinds(record: Record) -> tuple[Kind, ...]:
-    """Return the kinds of a record. They may be too many, as the label is not parsed."""
-    if not record.raw:
-        return ("tombstone",)
-    if not record.label:
-        return ()
-    kinds: tuple[Kind, ...] = ("file",) if FILE_TYPE in record.label else ()
-    return (*kinds, "series") if has_series(record) else kinds
 
 
 def _stays(held: Record, offered: Record) -> bool:

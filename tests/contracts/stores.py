@@ -8,11 +8,13 @@ import shutil
 import sqlite3
 import tempfile
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from storage import DataDir, JournalStore, MemoryStore, Store, StoreLimits
+from tests.storage.journals import FEW_RECORDS_BYTES, evict
 from validator import Record, sign
 
 MakeStore = Callable[[int, StoreLimits], Store]
@@ -43,9 +45,23 @@ class MirroredStore(JournalStore):
         assert rows >= {key[8:] for key in keys}
 
 
+class EvictingStore(MirroredStore):
+    """A journal store with memory for two small records. An insertion returns once the others are evicted."""
+
+    def __init__(self, ttl_ms: int, limits: StoreLimits) -> None:
+        super().__init__(ttl_ms, replace(limits, memory_bytes=FEW_RECORDS_BYTES))
+
+    def add_many(self, records, wall_ms, first_stays=False):
+        results = super().add_many(records, wall_ms, first_stays)
+        if self._tables.recent_bytes > self._recent_bytes_max:
+            evict(self)
+        return results
+
+
 STORES: dict[str, MakeStore] = {
     "memory": MemoryStore,
     "journal": MirroredStore,
+    "evicting": EvictingStore,
 }
 
 every_store = pytest.mark.parametrize("make", STORES.values(), ids=STORES.keys())

@@ -1,6 +1,7 @@
 """Helpers for the tests of the journal."""
 
 import math
+import re
 import shutil
 import sqlite3
 import threading
@@ -18,6 +19,9 @@ T0 = 1_800_000_000_000
 TTL_MS = 24 * 3600 * 1000
 PATIENCE_S = 60.0
 """How long to wait for something that must happen. Only a failing test waits so long."""
+
+FEW_RECORDS_BYTES = 1_500
+"""Memory for two small records."""
 
 
 def make_record(
@@ -62,6 +66,14 @@ def wait_durable(writer: JournalWriter, seq: int) -> None:
     wait_for(lambda: writer.durable_seq >= seq)
 
 
+def evict(store: JournalStore) -> None:
+    """Wait until all records are saved, and evict those that exceed the store's memory."""
+    store.writer.hurry()
+    wait_durable(store.writer, store.statistics().seq)
+    while store.evict():
+        pass
+
+
 def clean(store: JournalStore, wall_ms: int) -> None:
     """Remove from the disk all records that have expired at `wall_ms`, and wait until it is done. A store
     does this once a minute.
@@ -98,6 +110,16 @@ def damage(path: Path) -> bytes:
     data = data[:39] + bytes([data[39] ^ 1]) + data[40:]  # this byte belongs to the number of free pages
     path.write_bytes(data)
     return data
+
+
+def overwrite(directory: Path, old: bytes, new: bytes) -> None:
+    """Change bytes of a journal in place, as a failing disk would. The journal may be open."""
+    with (directory / "journal.sqlite").open("rb+") as file:
+        places = [found.start() for found in re.finditer(re.escape(old), file.read())]
+        assert places
+        for at in places:
+            file.seek(at)
+            file.write(new)
 
 
 class Watch:

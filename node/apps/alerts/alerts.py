@@ -12,7 +12,7 @@ from node.admission import Admission
 from node.apps.alerts.checks.checks import Checks
 from node.apps.alerts.members.alarm_parts import AlarmParts
 from node.apps.alerts.members.health import Health
-from node.apps.alerts.members.health_checks import StoreCheck, clock_finding, disk_finding
+from node.apps.alerts.members.health_checks import StoreCheck, clock_finding, disk_finding, journal_finding
 from node.apps.alerts.members.monitor import Monitor
 from node.apps.alerts.notify.context import NodeContext
 from node.apps.alerts.notify.forwarder import Forwarder
@@ -97,6 +97,7 @@ class Alerts:
         )
         self.health.checks += [
             lambda: disk_finding(store.trouble, env.save_error()),
+            lambda: journal_finding(store, env.now().wall_ms),
             lambda: clock_finding(env.clock_error()),
             StoreCheck(store, env.now),
         ]

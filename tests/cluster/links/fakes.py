@@ -32,10 +32,14 @@ class FakeReplica:
         by_digest = {r.digest: r for r in self.records}
         return [by_digest[d] for d in digests if d in by_digest]
 
-    def page(self, after: bytes, count_max: int) -> list[Record]:
+    def read_requested(self, digests: Sequence[bytes]) -> list[Record | None]:
+        found = {r.digest: r for r in self.lookup(digests)}
+        return [found.get(d) for d in digests]
+
+    def read_page(self, after: bytes, count_max: int) -> tuple[list[Record], bool]:
         self.slices.append(count_max)
         rest = [r for r in sorted(self.records, key=lambda r: r.key) if r.key > after]
-        return rest[:count_max]
+        return rest[:count_max], len(rest) >= count_max
 
     def has(self, digest: bytes) -> bool:
         return any(r.digest == digest for r in self.records)

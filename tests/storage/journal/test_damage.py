@@ -205,13 +205,15 @@ def test_a_page_of_expired_records_in_the_place_of_another_does_not_stop_the_sta
 
 
 def test_records_of_a_damaged_file_that_exceed_the_limits_are_reported(tmp_path: Path) -> None:
-    """They are not in the new journal, so the report says where they are."""
+    """They are in the new journal too, so a start with larger limits loads them."""
     with closing(open_journal(tmp_path)) as store:
         add(store, *RECORDS[:50])
     damage(tmp_path / "journal.sqlite")
     with closing(open_journal(tmp_path, limits=StoreLimits(records_max=15))) as store:
         assert held(store) == RECORDS[:15]
-        assert "; 35 more records could be read but exceed the limits" in store.report.damage
+        assert store.report.left_out == 35
+    with closing(open_journal(tmp_path)) as store:
+        assert held(store) == RECORDS[:50]
 
 
 @pytest.mark.parametrize("moved", [(), ("-wal",), ("-wal", "")])

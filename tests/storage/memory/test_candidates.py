@@ -28,7 +28,7 @@ def test_candidates_include_every_match_once_and_in_order(seed, monkeypatch):
     monkeypatch.setattr(by_topic, "BUCKETS", 2)
     monkeypatch.setattr(by_topic, "SEGMENT_NUMBERS_MAX", 20 if seed % 2 else 3)
     rng, store, now = random.Random(seed), MemoryStore(TTL_MS), T0
-    store._log = ArrivalLog(4)
+    store._tables._log = ArrivalLog(4)
     for _ in range(400):
         now += rng.choice([300] * 100 + [TTL_MS])
         id = rng.choice(["a/", "a/b/", "ab/", "c/", "/", "a"]) + str(rng.randrange(20))

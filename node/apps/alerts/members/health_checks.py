@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from math import inf
 from typing import Final
 
@@ -10,7 +11,7 @@ from node.apps.alerts.members.alarm_parts import LATE, MACHINES
 from node.apps.alerts.members.health import CANNOT_WRITE, CLOCK, DISK, STORE, HealthFinding
 from node.apps.alerts.plans.plan import TEXT_BYTES_MAX
 from node.replication.capacity import is_store_full
-from storage import MemoryStore, Store
+from storage import JournalStore, MemoryStore, Store, StoreReader, StoreUnreadable
 from validator import Record
 from validator.series import NOTIFY_PREFIX
 
@@ -21,6 +22,8 @@ CALM_S: Final = 1_800.0
 
 # What fills a store is estimated from at most so many records, and named if it has at least this share.
 _SAMPLE_RECORDS: Final = 1_000
+_SAMPLE_RECORDS_MIN: Final = 16
+_SAMPLE_SLICES: Final = 16
 _NAMED_SHARE: Final = 0.25
 _TOPIC_CHARS_MAX: Final = 64
 
@@ -32,6 +35,19 @@ def disk_finding(journal_error: str, registry_error: str) -> HealthFinding | Non
         return HealthFinding(
             DISK, f"cannot save checks and destinations: {registry_error}", False, CANNOT_WRITE
         )
+    return None
+
+
+def journal_finding(store: Store, wall_ms: int) -> HealthFinding | None:
+    """Find saved records that cannot be served. Alarms go on, because their records stay in memory."""
+    if not isinstance(store, JournalStore):
+        return None
+    if error := store.rows.trouble:
+        text = f"cannot read saved records; check its disk, then restart it: {error}"
+        return HealthFinding("unreadable", text, False, "cannot read its disk")
+    if store.damaged(wall_ms):
+        text = "lacks records that were damaged on its disk, until a peer supplies them; check the disk"
+        return HealthFinding("damaged", text, False, "has damaged records")
     return None
 
 
@@ -76,19 +92,32 @@ def _describe(store: Store, wall_ms: int) -> str:
     by_count = held.records >= held.records_max
     limit = f"--records-max {held.records_max}" if by_count else f"--bytes-max {held.bytes_max}"
     text = f"refuses posts: its store is full ({limit})"
-    window = store.window(b"", b"\xff")
-    count = min(len(window), _SAMPLE_RECORDS)
+    sample = _sample(store, wall_ms)
+    if len(sample) < min(held.records, _SAMPLE_RECORDS_MIN):
+        return text
     used = Counter[str]()
-    for n in range(count):
-        rank = n * len(window) // count
-        record = store.by_digest(window.keys(rank, rank + 1)[0][8:], wall_ms)
+    for record in sample:
         if record is not None:
             used[_group_of(record)] += 1 if by_count else record.size_bytes
     for group, amount in used.most_common(1):
-        share = amount * len(window) / count / (held.records if by_count else held.bytes)
+        share = amount * held.records / len(sample) / (held.records if by_count else held.bytes)
         if share >= _NAMED_SHARE:
             return f"{text}, {'mostly' if share > 0.5 else 'largely'} of {group}"
     return f"{text}, of many topics"
+
+
+def _sample(store: Store, wall_ms: int) -> list[Record | None]:
+    """Return records from all over the store, with None for an expired one. A slow disk makes them few."""
+    window = store.window(b"", b"\xff")
+    count = min(len(window), _SAMPLE_RECORDS)
+    ranks = [n * len(window) // count for n in range(count)]
+    # The order of digests is random, so the first few are a fair sample too.
+    digests = sorted(window.keys(rank, rank + 1)[0][8:] for rank in ranks)
+    sample: list[Record | None] = []
+    with suppress(StoreUnreadable):
+        for _ in range(_SAMPLE_SLICES):
+            sample += StoreReader(store).by_digests(digests[len(sample) :], wall_ms)
+    return sample
 
 
 def _group_of(record: Record) -> str:

@@ -1,0 +1,207 @@
+"""What stays in memory of a record that was evicted: its stub.
+
+A stub has all that is needed to find the record's row, and to remove the record without reading that row. So
+expiry and the comparison with peers work even if the disk does not.
+
+A Python object for each record would take more memory than its fields. So stubs are packed into byte arrays,
+and a `Stub` is made only when one is used. With the two hash indexes, that takes about 95 bytes for a record.
+"""
+
+import struct
+from array import array
+from bisect import bisect_left, bisect_right, insort
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
+
+from storage.memory.by_topic import topic_code
+from storage.sums import TIME_BYTES
+from validator import ExtendedRecord, Record
+from validator.series import has_series
+
+# Bounds the memory that a removal moves.
+SEGMENT_STUBS_MAX = 256
+
+# A bucket of a `HashIndex` has so many entries when the store is full.
+BUCKET_ENTRIES = 512
+
+# Bounds the overhead at 12 MB if a store has a huge limit. Buckets grow longer from 33 million records on.
+BUCKETS_MAX = 65_535
+
+# An entry of a `HashIndex` is 20 bits of the hash, then the sequence number. At 40,000 records a second, its
+# 44 bits last for 13 years without a restart.
+_SEQ_BITS = 44
+_SEQ_MASK = 2**_SEQ_BITS - 1
+_TAG_MASK = 2**20 - 1
+
+# The fields of `Stub` after `seq`.
+_PACKED = struct.Struct("<40sQIqi???")
+
+
+class Stub(msgspec.Struct, frozen=True, gc=False):
+    """`key`, `cut_ms` and `size_bytes` are those of the `Record`. A pinned record is still in memory."""
+
+    seq: int
+    key: bytes
+    cut_ms: int
+    size_bytes: int
+    id_hash: int
+    topic_code: int
+    is_extended: bool
+    has_series: bool
+    is_pinned: bool
+
+    @property
+    def digest(self) -> bytes:
+        return self.key[TIME_BYTES:]
+
+    @property
+    def time_stamp(self) -> int:
+        return int.from_bytes(self.key[:TIME_BYTES], "big") + self.cut_ms
+
+    def ends_at(self, ttl_ms: int) -> int:
+        return int.from_bytes(self.key[:TIME_BYTES], "big") + ttl_ms
+
+
+class HashIndex:
+    """Sequence numbers by hash, in 8 bytes each. About one search in 2,000 also finds a wrong number.
+
+    Each bucket is a sorted array. Their number follows from the store's limit, so nothing is ever rehashed.
+    """
+
+    def __init__(self, entries_max: int) -> None:
+        # The count is odd, so that the bucket of a hash says nothing about its low bits, which are the tag.
+        self._count = min(entries_max // BUCKET_ENTRIES, BUCKETS_MAX) | 1
+        self._buckets: defaultdict[int, array[int]] = defaultdict(lambda: array("Q"))
+
+    def extend(self, hashes: Iterable[int], seqs: Iterable[int]) -> None:
+        buckets, count = self._buckets, self._count
+        for hashed, seq in zip(hashes, seqs, strict=True):
+            insort(buckets[hashed % count], (hashed & _TAG_MASK) << _SEQ_BITS | seq)
+
+    def remove(self, hashed: int, seq: int) -> None:
+        """Remove an entry, which must be present."""
+        bucket = self._buckets[hashed % self._count]
+        del bucket[bisect_left(bucket, (hashed & _TAG_MASK) << _SEQ_BITS | seq)]
+        if not bucket:
+            del self._buckets[hashed % self._count]
+
+    def find(self, hashed: int) -> list[int]:
+        bucket = self._buckets.get(hashed % self._count, ())
+        tag = hashed & _TAG_MASK
+        at = bisect_left(bucket, tag << _SEQ_BITS)
+        seqs: list[int] = []
+        while at < len(bucket) and bucket[at] >> _SEQ_BITS == tag:
+            seqs.append(bucket[at] & _SEQ_MASK)
+            at += 1
+        return seqs
+
+
+class _Segment(msgspec.Struct, gc=False):
+    seqs: "array[int]"
+    packed: bytearray
+    newest_ms: int  # No time stamp in this segment is later.
+    peak_ms: int  # No time stamp in this segment or an earlier one is later.
+
+    def stub(self, at: int) -> Stub:
+        return Stub(self.seqs[at], *_PACKED.unpack_from(self.packed, at * _PACKED.size))
+
+
+class StubTable:
+    """Stubs by sequence number, id and digest. The table must not change during an iteration."""
+
+    def __init__(self, records_max: int) -> None:
+        self.count = 0
+        self.ids = HashIndex(records_max)
+        self._digests = HashIndex(records_max)
+        self._segments: list[_Segment] = []
+        self._firsts: list[int] = []  # No number in segment i is smaller than _firsts[i].
+
+    def extend(self, records: Mapping[int, Record], pinned: set[int]) -> None:
+        """Append the stubs of 1 to `SEGMENT_STUBS_MAX` records, whose sequence numbers must ascend."""
+        packed = [
+            _PACKED.pack(
+                record.key,
+                record.cut_ms,
+                record.size_bytes,
+                hash(record.id),
+                topic_code(record.id),
+                type(record) is ExtendedRecord,
+                record.label and has_series(record),
+                seq in pinned,
+            )
+            for seq, record in records.items()
+        ]
+        if not self._segments or len(self._segments[-1].seqs) + len(records) > SEGMENT_STUBS_MAX:
+            peak_ms = self._segments[-1].peak_ms if self._segments else 0
+            self._segments.append(_Segment(array("Q"), bytearray(), 0, peak_ms))
+            self._firsts.append(next(iter(records)))
+        segment = self._segments[-1]
+        # Unlike `+=`, `+` allocates no spare room.
+        segment.seqs = segment.seqs + array("Q", records)
+        segment.packed = segment.packed + b"".join(packed)
+        segment.newest_ms = max(segment.newest_ms, *[record.time_stamp for record in records.values()])
+        segment.peak_ms = max(segment.peak_ms, segment.newest_ms)
+        self.ids.extend([hash(record.id) for record in records.values()], records)
+        self._digests.extend([hash(record.key[TIME_BYTES:]) for record in records.values()], records)
+        self.count += len(records)
+
+    def remove(self, stub: Stub) -> None:
+        """Remove a stub, which must be present."""
+        i = bisect_right(self._firsts, stub.seq) - 1
+        segment = self._segments[i]
+        at = bisect_left(segment.seqs, stub.seq)
+        del segment.seqs[at], segment.packed[at * _PACKED.size : (at + 1) * _PACKED.size]
+        if not segment.seqs:
+            del self._segments[i], self._firsts[i]
+        elif not len(segment.seqs) % 16:  # An array keeps its memory while it shrinks by single items.
+            segment.seqs, segment.packed = segment.seqs[:], segment.packed[:]
+        self.ids.remove(stub.id_hash, stub.seq)
+        self._digests.remove(hash(stub.digest), stub.seq)
+        self.count -= 1
+
+    def get(self, seq: int) -> Stub | None:
+        i = bisect_right(self._firsts, seq) - 1
+        if i < 0:
+            return None
+        segment = self._segments[i]
+        at = bisect_left(segment.seqs, seq)
+        return segment.stub(at) if at < len(segment.seqs) and segment.seqs[at] == seq else None
+
+    def by_digest(self, digest: bytes) -> Stub | None:
+        for seq in self._digests.find(hash(digest)):
+            stub = self.get(seq)
+            if stub is not None and stub.key[TIME_BYTES:] == digest:
+                return stub
+        return None
+
+    def by_id(self, id: str) -> list[Stub]:
+        """Return the stubs with the hash of this id. Only their records can tell whether they have the id."""
+        seqs = self.ids.find(hash(id))
+        if not seqs:
+            return []
+        return [stub for stub in map(self.get, seqs) if stub is not None and stub.id_hash == hash(id)]
+
+    def after(self, seq: int, floor_ms: int) -> Iterator[Stub]:
+        """Yield the stubs after `seq`, and skip segments that are wholly older than `floor_ms`."""
+        start = max(bisect_right(self._firsts, seq) - 1, self._count_older(floor_ms))
+        for i in range(start, len(self._segments)):
+            segment = self._segments[i]
+            if segment.newest_ms >= floor_ms:
+                yield from map(segment.stub, range(bisect_right(segment.seqs, seq), len(segment.seqs)))
+
+    def before(self, seq: int, floor_ms: int) -> Iterator[Stub]:
+        """Yield the stubs before `seq` like `after`, but newest first."""
+        for i in reversed(range(self._count_older(floor_ms), bisect_left(self._firsts, seq))):
+            segment = self._segments[i]
+            if segment.newest_ms >= floor_ms:
+                yield from map(segment.stub, reversed(range(bisect_left(segment.seqs, seq))))
+
+    def older_until(self, floor_ms: int) -> int | None:
+        """Return a sequence number up to which the stubs are older than `floor_ms`, or None if all are."""
+        i = self._count_older(floor_ms)
+        return self._firsts[i] - 1 if i < len(self._firsts) else None
+
+    def _count_older(self, floor_ms: int) -> int:
+        return bisect_left(self._segments, floor_ms, key=lambda segment: segment.peak_ms)

@@ -1,0 +1,247 @@
+"""The tables of a store: its records by key, digest, id, arrival, topic and kind. They hold no rules.
+
+A store with a journal evicts records in their order of arrival. So a record is in one of three states:
+
+- Recent: its sequence number is above `evicted_seq`. It is in `_log`, `ids` and `_by_digest`.
+- Evicted: it has a stub in `stubs` instead, and lookups return that.
+- Pinned: it has a stub too, but stays in `_by_digest`, and lookups return the record.
+
+The indexes by key, topic and kind, and the counts, cover all three. The garbage collector can skip the
+tables, so its pauses stay short at millions of records.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from heapq import merge
+from itertools import chain, groupby, takewhile
+from typing import get_args
+
+from storage.base import Kind
+from storage.index import Index
+from storage.memory.arrivals import ArrivalLog
+from storage.memory.by_digest import SHARDS, DigestTable
+from storage.memory.by_topic import SeqList, TopicIndex, topic_code
+from storage.memory.stubs import SEGMENT_STUBS_MAX, Stub, StubTable
+from validator import ExtendedRecord, Record
+from validator.manifest import FILE_TYPE
+from validator.series import has_series
+
+# What a recent record takes besides its id, text and label: its objects, signature and entries (measured).
+RECORD_OVERHEAD_BYTES = 500
+
+Entry = Record | Stub
+
+
+def memory_of(record: Record) -> int:
+    """Estimate the bytes that a record takes in memory."""
+    raw = record.raw
+    # One emoji makes Python keep four bytes for each character, and a copy in UTF-8 once the text was sent.
+    text_bytes = len(raw) if raw.isascii() else 5 * len(raw)
+    return RECORD_OVERHEAD_BYTES + len(record.id) + len(record.label) + text_bytes
+
+
+class Tables:
+    """The tables must not change during an iteration.
+
+    Attributes:
+        ids: the sequence numbers of the recent records, in shards (see `ids_like`).
+        seq: the latest sequence number.
+        size_bytes: the sum of `size_bytes` over all records.
+        recent_bytes: the sum of `memory_of` over the recent records.
+    """
+
+    def __init__(self, records_max: int) -> None:
+        self.keys = Index()
+        self.ids: list[dict[str, int]] = [{} for _ in range(SHARDS)]
+        self.stubs = StubTable(records_max)
+        self.seq = self.evicted_seq = 0
+        self.size_bytes = self.recent_bytes = 0
+        self.tombstones = self.extended = 0
+        self._by_digest = DigestTable()
+        self._log = ArrivalLog()
+        self._pinned = SeqList()
+        self._by_topic = TopicIndex()
+        self._by_kind: dict[Kind, SeqList] = {kind: SeqList() for kind in get_args(Kind)}
+
+    # --- lookups ----------------------------------------------------------------------------------------
+
+    def ids_like(self, id: str) -> dict[str, int]:
+        """Return the shard of `ids` for this id."""
+        # By the high bits, because each dict itself uses the low bits.
+        return self.ids[(hash(id) >> 24) % SHARDS]
+
+    def by_id(self, id: str) -> list[Entry]:
+        """Return the entries that may have this id. Stubs know only its hash, so the caller checks."""
+        seq = self.ids_like(id).get(id)
+        if seq is not None and (record := self._log.get(seq)) is not None:
+            return [record]
+        return list(map(self._entry, self.stubs.by_id(id))) if self.stubs.count else []
+
+    def by_digest(self, digest: bytes) -> Entry | None:
+        record = self._by_digest.get(digest)
+        return self.stubs.by_digest(digest) if record is None and self.stubs.count else record
+
+    def by_seq(self, seq: int) -> Entry | None:
+        if seq > self.evicted_seq:
+            return self._log.get(seq)
+        stub = self.stubs.get(seq)
+        return None if stub is None else self._entry(stub)
+
+    def by_keys(self, keys: list[bytes]) -> Iterator[Entry]:
+        """Yield the entries for keys that are present."""
+        get = self.by_digest if self.stubs.count else self._by_digest.get
+        return filter(None, map(get, [key[8:] for key in keys]))
+
+    def arrivals(
+        self, seq: int, backwards: bool, prefixes: tuple[str, ...], kinds: tuple[Kind, ...], floor_ms: int
+    ) -> Iterator[tuple[int, Entry]]:
+        """Yield what `Candidates` describes, expired or not. Prefixes help only if each has a slash."""
+        if kinds:
+            return self._listed([(self._by_kind[kind], 0) for kind in kinds], seq, backwards, floor_ms)
+        if prefixes and all("/" in prefix for prefix in prefixes):
+            return self._listed(self._by_topic.lists(prefixes), seq, backwards, floor_ms)
+        if backwards:
+            return chain(self._log.before(seq, floor_ms), self._numbered(self.stubs.before(seq, floor_ms)))
+        if seq < self.evicted_seq:
+            return chain(self._numbered(self.stubs.after(seq, floor_ms)), self._log.after(seq, floor_ms))
+        return self._log.after(seq, floor_ms)
+
+    def in_memory_or_under(
+        self, prefixes: tuple[str, ...], seq: int, floor_ms: int
+    ) -> Iterator[tuple[int, Entry]]:
+        """Yield the arrivals after `seq`, but skip evicted records that cannot have one of the prefixes."""
+        if seq >= self.evicted_seq or not all("/" in prefix for prefix in prefixes):
+            return self.arrivals(seq, False, (), (), floor_ms)
+        listed = self._listed([(self._pinned, 0), *self._by_topic.lists(prefixes)], seq, False, floor_ms)
+        return chain(
+            takewhile(lambda pair: pair[0] <= self.evicted_seq, listed), self._log.after(seq, floor_ms)
+        )
+
+    def _listed(
+        self, lists: list[tuple[SeqList, int]], seq: int, backwards: bool, floor_ms: int
+    ) -> Iterator[tuple[int, Entry]]:
+        old_seq = self._older_until(floor_ms) if floor_ms else 0
+        runs = [
+            seqs.before(seq, tag) if backwards else seqs.after(max(seq, old_seq), tag) for seqs, tag in lists
+        ]
+        # A record may be in two lists.
+        numbers = runs[0] if len(runs) == 1 else (n for n, _ in groupby(merge(*runs, reverse=backwards)))
+        for number in numbers:
+            if number <= old_seq:
+                return
+            entry = self.by_seq(number)
+            assert entry is not None  # `remove` keeps the lists exact
+            yield number, entry
+
+    def _older_until(self, floor_ms: int) -> int:
+        """Return a sequence number up to which all records are older than `floor_ms`."""
+        seq = self.stubs.older_until(floor_ms)
+        return max(self.evicted_seq, self._log.older_until(floor_ms)) if seq is None else seq
+
+    def _numbered(self, stubs: Iterator[Stub]) -> Iterator[tuple[int, Entry]]:
+        return ((stub.seq, self._entry(stub)) for stub in stubs)
+
+    def _entry(self, stub: Stub) -> Entry:
+        if not stub.is_pinned:
+            return stub
+        record = self._by_digest.get(stub.digest)
+        assert record is not None
+        return record
+
+    # --- changes ----------------------------------------------------------------------------------------
+
+    def extend(self, run: Mapping[int, Record], run_bytes: int) -> None:
+        """Add records under the next sequence numbers. The caller has entered them into `ids`."""
+        self._by_digest.add(*run.values())
+        keys: list[bytes] = []
+        has_topics = False
+        for seq, record in run.items():
+            keys.append(record.key)
+            self.recent_bytes += memory_of(record)
+            if "/" in record.id:
+                has_topics = True
+            if type(record) is ExtendedRecord:
+                self.extended += 1
+                if record.is_tombstone:
+                    self.tombstones += 1
+                self._log.has_short_ttls |= record.cut_ms > 0
+                for kind in _kinds(record):
+                    self._by_kind[kind].append(seq)
+        if has_topics:
+            self._by_topic.extend(run)
+        self.keys.extend(keys)
+        self._log.extend(run)
+        self.size_bytes += run_bytes
+        self.seq += len(run)
+
+    def evict(self, seq_max: int, bytes_left: int, must_stay: Callable[[Record], bool]) -> int:
+        """Replace a few of the oldest recent records by stubs, and return how many.
+
+        Args:
+            seq_max: no later record is evicted.
+            bytes_left: stop when `recent_bytes` has fallen to this.
+            must_stay: whether to pin a record. It must pin files and tombstones, as stubs lack those kinds.
+        """
+        records: dict[int, Record] = {}
+        pinned = set[int]()
+        for seq, record in self._log.after(0):
+            if seq > seq_max or self.recent_bytes <= bytes_left or len(records) == SEGMENT_STUBS_MAX:
+                break
+            records[seq] = record
+            self.recent_bytes -= memory_of(record)
+            del self.ids_like(record.id)[record.id]
+            if must_stay(record):
+                pinned.add(seq)
+                self._pinned.append(seq)
+            else:
+                self._by_digest.remove(record)
+        if records:
+            self.evicted_seq = next(reversed(records))
+            self._log.remove_until(self.evicted_seq)
+            self.stubs.extend(records, pinned)
+            self.keys.packs_keys = True  # The keys are no longer shared with the records.
+        return len(records)
+
+    def remove(self, entry: Entry) -> None:
+        """Remove a record, which must be present. An evicted one may be given as its stub or as itself."""
+        if isinstance(entry, Stub):
+            seq, code, is_extended = entry.seq, entry.topic_code, entry.is_extended
+            kinds: tuple[Kind, ...] = ("series",) if entry.has_series else ()
+            self.stubs.remove(entry)
+        else:
+            seq, code, is_extended = self._pop(entry), topic_code(entry.id), type(entry) is ExtendedRecord
+            kinds = _kinds(entry) if is_extended else ()
+        self.keys.discard(entry.key)
+        self._by_topic.remove(code, seq)
+        for kind in kinds:
+            self._by_kind[kind].remove(seq)
+        self.size_bytes -= entry.size_bytes
+        if is_extended:
+            self.extended -= 1
+        if "tombstone" in kinds:
+            self.tombstones -= 1
+
+    def _pop(self, record: Record) -> int:
+        """Remove a record from the tables of its state, and return its sequence number."""
+        seq = self.ids_like(record.id).pop(record.id, None)
+        if seq is not None:
+            self._log.remove(seq)
+            self._by_digest.remove(record)
+            self.recent_bytes -= memory_of(record)
+            return seq
+        stub = self.stubs.by_digest(record.digest)
+        assert stub is not None
+        self.stubs.remove(stub)
+        if stub.is_pinned:
+            self._pinned.remove(stub.seq)
+            self._by_digest.remove(record)
+        return stub.seq
+
+
+def _kinds(record: Record) -> tuple[Kind, ...]:
+    """Return the kinds of a record. They may be too many, as the label is not parsed."""
+    if not record.raw:
+        return ("tombstone",)
+    if not record.label:
+        return ()
+    kinds: tuple[Kind, ...] = ("file",) if FILE_TYPE in record.label else ()
+    return (*kinds, "series") if has_series(record) else kinds

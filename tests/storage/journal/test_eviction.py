@@ -1,0 +1,224 @@
+"""A store above its memory reads records back from the journal, also from one that is slow or failing."""
+
+import itertools
+import random
+import sqlite3
+import tracemalloc
+from contextlib import closing
+
+import pytest
+
+from storage import (
+    HolderUnreadable,
+    Inserted,
+    MemoryStore,
+    StoreFull,
+    StoreLimits,
+    StoreReader,
+    StoreUnreadable,
+)
+from storage.index import Index
+from storage.journal.file import JournalFile, create_journal
+from tests.contracts.stores import EvictingStore
+from tests.storage.journals import (
+    T0,
+    TTL_MS,
+    add,
+    damage,
+    evict,
+    held,
+    make_record,
+    open_journal,
+    overwrite,
+    rows,
+    wait_for,
+    wait_idle,
+)
+from validator.manifest import FILE_TYPE
+
+NO_MEMORY = StoreLimits(memory_bytes=0)
+RECORDS = [make_record(n, f"text {n:03} " + "x" * 500, f"t{n % 2}/{n}") for n in range(100)]
+LABELS = [
+    "",
+    "",
+    "",
+    "ttl: 600\n",
+    "series: s\n",
+    "series: s\nttl: 60\n",
+    "tags: recovered\n",
+    f"type: {FILE_TYPE}\n",
+]
+
+
+@pytest.fixture
+def store(tmp_path):
+    create_journal(tmp_path / "journal.sqlite", RECORDS)
+    with closing(open_journal(tmp_path, limits=NO_MEMORY)) as store:
+        yield store
+
+
+def break_reads(monkeypatch):
+    def lookup(self, keys):
+        raise sqlite3.OperationalError("disk I/O error")
+        yield
+
+    monkeypatch.setattr(JournalFile, "lookup", lookup)
+
+
+def in_slices(store, now, backwards, floor_ms, **conditions):
+    seq, found = 10**9 if backwards else 0, []
+    read = StoreReader(store).candidates
+    while piece := read(seq, now, 7, backwards=backwards, floor_ms=floor_ms, bytes_max=150, **conditions):
+        found += piece
+        seq = piece[-1][0]
+    return [(seq, record) for seq, record in found if record.time_stamp >= floor_ms]
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_it_answers_like_the_store_in_memory(seed, monkeypatch):
+    monkeypatch.setattr("storage.memory.stubs.SEGMENT_STUBS_MAX", 4)
+    monkeypatch.setattr("storage.memory.tables.Index", lambda: Index(4, 2))
+    if seed == 0:  # Many ids and digests then have the same hash.
+        monkeypatch.setattr("storage.memory.stubs._TAG_MASK", 1)
+    rng, now = random.Random(seed), T0
+    limits = StoreLimits(records_max=40 if seed % 2 == 0 else 1_000)
+    ids = [f"{topic}{n}" for topic in ("a/", "b/", "c", ".later/") for n in range(20)]
+
+    def any_record():
+        raw = rng.choice(["x", "y", "é🦔", "z" * 300] * 2 + [""])
+        stamp = now + rng.randrange(-5_000, 1_000)
+        return make_record(0, raw, rng.choice(ids), stamp, rng.choice(LABELS) if raw else "")
+
+    def step(store, batch, rng):
+        answers = store.add_many(batch, now, rng.random() < 0.3)
+        window, seqs = store.window(b"", b"\xff"), range(store.statistics().seq + 2)[-30:]
+        keys = window.keys(0, len(window))
+        conditions = rng.choice([{}, {"prefixes": ("a/",)}, {"kinds": ("series", "tombstone", "file")}])
+        return (
+            [str(answer) if isinstance(answer, StoreFull) else answer for answer in answers],
+            (keys, window.sum_ids(0, len(window))),
+            store.expire(now, rng.randrange(6)),
+            store.statistics(),
+            store.page(rng.choice([b"", *keys]), now, rng.randrange(50)),
+            [store.get(id, now) for id in rng.sample(ids, 5)],
+            store.by_digests([key[8:] for key in keys], now, None),
+            (store.by_seqs(seqs, now, None), list(map(store.key_of, seqs))),
+            in_slices(store, now, rng.random() < 0.5, rng.choice([0, now - 100_000]), **conditions),
+        )
+
+    model = MemoryStore(TTL_MS, limits)
+    with closing(EvictingStore(TTL_MS, limits)) as store:
+        for n in range(120):
+            now += rng.choice([20_000] * 20 + [-100_000, TTL_MS // 2])
+            batch = [any_record() for _ in range(rng.randrange(5))]
+            assert step(store, batch, random.Random(n)) == step(model, batch, random.Random(n))
+        assert store._tables.evicted_seq > 50
+        assert store.take_lost() == []
+
+
+def test_below_its_memory_a_store_never_reads_the_disk(tmp_path, monkeypatch):
+    create_journal(tmp_path / "journal.sqlite", RECORDS)
+    break_reads(monkeypatch)
+    with closing(open_journal(tmp_path)) as store:
+        assert held(store) == RECORDS == store.expire(T0 + 2 * TTL_MS, 1_000)
+
+
+def test_a_slice_ends_at_its_bytes_or_its_time_but_the_protocol_reads_all(store, monkeypatch):
+    reader = StoreReader(store)
+    monkeypatch.setattr("storage.journal.rows.perf_counter", lambda: 0.0)
+    assert reader.page(b"", T0, 100, bytes_max=1_500) == RECORDS[:3]
+    monkeypatch.setattr("storage.journal.rows.perf_counter", itertools.count(step=0.01).__next__)
+    assert reader.page(b"", T0, 100) == RECORDS[:1]
+    assert reader.candidates(101, T0, 100, backwards=True) == [(100, RECORDS[-1])]
+    assert reader.by_seqs([999, 2, 3], T0) == [None, RECORDS[1]]
+    assert held(store) == RECORDS
+    assert reader.expire(T0 + 2 * TTL_MS, 100) == RECORDS[:1]
+    assert store.expire(T0 + 2 * TTL_MS, 100) == RECORDS[1:]
+
+
+def test_a_retracted_text_leaves_the_cache_and_the_disk_after_an_unfinished_read(tmp_path, monkeypatch):
+    monkeypatch.setattr("storage.journal.rows.SLICE_S", -1)
+    create_journal(tmp_path / "journal.sqlite", RECORDS)
+    with closing(open_journal(tmp_path, limits=StoreLimits(memory_bytes=32_000))) as store:
+        assert store.get("t1/7", T0) is store.get("t1/7", T0)
+        assert len(StoreReader(store).page(b"", T0, 100)) == 1
+        add(store, make_record(200, "", "t1/7"))
+        assert not store.rows._cache
+        wait_for(lambda: not any(b"text 007" in path.read_bytes() for path in tmp_path.glob("journal*")))
+
+
+def test_a_damaged_row_is_dropped_and_can_be_stored_again(store, tmp_path):
+    overwrite(tmp_path, b"text 007", b"TEXT 007")
+    assert store.page(b"", T0, 10) == RECORDS[:7] + RECORDS[8:11]
+    assert not store.has(RECORDS[7].digest)
+    assert store.damaged(T0) == [RECORDS[7].digest]
+    assert [(stub.seq, stub.key) for stub in store.take_lost()] == [(8, RECORDS[7].key)]
+    add(store, RECORDS[7])
+    evict(store)
+    assert (held(store), store.damaged(T0)) == (RECORDS, [])
+
+
+def test_a_slice_of_only_damaged_rows_is_not_the_end(store, tmp_path):
+    overwrite(tmp_path, b"text 000", b"TEXT 000")
+    overwrite(tmp_path, b"text 080", b"TEXT 080")
+    assert StoreReader(store).page(b"", T0, 1) == [RECORDS[1]]
+    assert StoreReader(store).candidates(80, T0, 1) == [(82, RECORDS[81])]
+
+
+def test_an_unreadable_disk_gives_errors_and_loses_nothing(store, monkeypatch):
+    alarm = make_record(200, id="t0/alarm", label="tags: node-down\n")
+    with monkeypatch.context() as patch:
+        break_reads(patch)
+        for read in (lambda: held(store), lambda: store.get("t1/7", T0), lambda: store.arrivals(0, T0, 5)):
+            with pytest.raises(StoreUnreadable, match="cannot be read: disk I/O error"):
+                read()
+        assert list(map(type, store.add_many([RECORDS[7], alarm], T0))) == [HolderUnreadable, Inserted]
+        evict(store)
+        assert StoreReader(store).candidates(0, T0, 5, disk_prefixes=()) == [(101, alarm)]
+        assert store.rows.trouble
+    assert held(store) == [*RECORDS, alarm]
+    monkeypatch.setattr("storage.journal.rows.SLICE_S", 60)
+    store.rows.retry()
+    assert not store.rows.trouble
+
+
+def test_a_tombstone_replaces_an_unreadable_text(store, monkeypatch):
+    tombstone = make_record(200, "", "t1/7")
+    with monkeypatch.context() as patch:
+        break_reads(patch)
+        add(store, tombstone)
+    assert held(store) == [*RECORDS[:7], *RECORDS[8:], tombstone]
+
+
+def test_unreadable_records_expire_and_leave_the_disk(tmp_path, monkeypatch):
+    monkeypatch.setattr("storage.journal.grace.CLEAN_AFTER_S", 0)
+    with closing(open_journal(tmp_path, limits=NO_MEMORY)) as store:
+        add(store, make_record(1, id="a/1", label="series: s\nttl: 10\n"), make_record(2))
+        evict(store)
+        break_reads(monkeypatch)
+        assert store.expire(T0 + 20_000, 10) == []
+        assert [stub.seq for stub in store.take_lost()] == [1]
+        assert (store.statistics().records, store.statistics().extended) == (1, 0)
+        wait_idle(store)
+    assert rows(tmp_path) == [make_record(2).key]
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_start_and_a_repair_hold_only_a_few_records_at_a_time(tmp_path, monkeypatch, is_damaged):
+    """The newest record arrived first, so all others are held back for the order of arrival."""
+    records = [make_record(n, "x" * 20_000, f"t/{n}") for n in reversed(range(300))]
+    with closing(open_journal(tmp_path)) as store:
+        add(store, *records)
+    if is_damaged:
+        damage(tmp_path / "journal.sqlite")
+    monkeypatch.setattr("storage.journal.file.TRANSACTION_CHARS_MAX", 100_000)
+    monkeypatch.setattr("storage.journal.places.HELD_BYTES_MAX", 250_000)
+    tracemalloc.start()
+    try:
+        store = open_journal(tmp_path, limits=NO_MEMORY)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    with closing(store):
+        assert [r for _, r in store.arrivals(0, T0, 300)] == (records[::-1] if is_damaged else records)
+    assert peak < 2_000_000
