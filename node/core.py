@@ -28,6 +28,7 @@ from node.application import Application
 from node.data.clock_watch import ClockWatch
 from node.data.commits import Commits
 from node.data.enrolment import enrolment_of
+from node.data.repairs import Repairs
 from node.data.saved_clock import SavedClock
 from node.data.saved_name import name_of_host, saved_name
 from node.data.saved_peers import SavedPeers
@@ -44,6 +45,7 @@ from node.settings.signing_keys import read_signature
 from node.version import VERSION
 from storage import (
     READ_BYTES,
+    JournalStore,
     Kind,
     Store,
     StoreLimits,
@@ -227,17 +229,24 @@ class Core(StoreReplica):
         self._notify(lambda application: application.on_dropped(id))
 
     async def _sweep(self) -> None:
+        journal = self._store if isinstance(self._store, JournalStore) else None
+        repairs = None if journal is None else Repairs(journal, self.bus, self.cluster.request)
         while True:
             if self._durability is not None and self.clock_watch.is_in_doubt():
                 self._durability.doubt_clock()
             self._notify(lambda application: application.on_sweep())
-            expired = self._store.expire(self.clock_watch.check().wall_ms, SWEEP_RECORDS)
+            now = self.clock_watch.check()
+            expired = self.reader.expire(now.wall_ms, SWEEP_RECORDS)
             self.bus.publish(*(RecordExpired(record) for record in expired if not is_hidden(record)))
             self.expired_total += len(expired)
-            if len(expired) == SWEEP_RECORDS:
+            if repairs is not None:
+                repairs.step(now)
+            has_evicted = journal is not None and journal.evict() > 0
+            end_ms = self._store.statistics().next_end_ms
+            is_behind = journal is not None and end_ms is not None and end_ms <= now.wall_ms
+            if has_evicted or is_behind or len(expired) == SWEEP_RECORDS:
                 await trio.lowlevel.checkpoint()
                 continue
-            end_ms = self._store.statistics().next_end_ms
             wait_s = SWEEP_S_MAX if end_ms is None else (end_ms - self.wall_ms()) / 1000
             await trio.sleep(min(max(wait_s, 0.01), SWEEP_S_MAX))
 
