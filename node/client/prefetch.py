@@ -47,15 +47,25 @@ class Prefetch(Generic[_T]):
         # Unlike a `Condition`, a `SimpleQueue` is safe against Ctrl-C and in a finalizer.
         self._queues: dict[int, queue.SimpleQueue[None]] = {}  # by process id
         self._wakers = set[Callable[[], None]]()
+        self._calls: deque[Callable[[], None]] = deque()
 
     @property
     def _requests(self) -> "queue.SimpleQueue[None]":
         """The queue that wakes the thread of this process."""
         return self._queues.setdefault(os.getpid(), queue.SimpleQueue())
 
+    def call_soon(self, call: Callable[[], None]) -> None:
+        """Have the next `poll` run `call`, in the program's thread."""
+        self._calls.append(call)
+        self._wake()
+
     def poll(self) -> bool:
         """Return whether a batch or the end has come. If not, have the thread read on."""
-        if self._slot is not None or self._is_closed:
+        # This is read first, so that no batch overtakes a call that was queued before it.
+        has_come = self._slot is not None or self._is_closed
+        while self._calls:
+            self._calls.popleft()()
+        if has_come:
             return True
         if self._started_in != os.getpid():
             if self._is_wanted:  # The parent's thread may have been halfway through a batch.

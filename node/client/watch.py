@@ -27,12 +27,25 @@ from node.schema.results import Receipt
 Item = TypeVar("Item")
 
 
+class _Reporter:
+    """Passes the reports of `Streams` to the program's thread, each with the `is_silent` of its moment."""
+
+    def __init__(self, streams: Streams, prefetch: Prefetch[Any]) -> None:
+        self.report: Callable[[str], None] = lambda sentence: None
+        self.is_silent = False
+        streams.report = lambda sentence: prefetch.call_soon(partial(self._call, sentence, streams.is_silent))
+
+    def _call(self, sentence: str, is_silent: bool) -> None:
+        self.is_silent = is_silent
+        self.report(sentence)
+
+
 class BaseWatch(Iterator[Item]):
     """What `Watch` and `ValueWatch` share. The async watches also use its private members."""
 
     def __init__(self, streams: Streams, session: Callable[[], Iterator[list[Any]]]) -> None:
-        self._streams = streams
         self._prefetch = Prefetch(partial(streams.follow, session), streams.close)
+        self._reporter = _Reporter(streams, self._prefetch)
         # The thread has no reference to this object, so a watch that the program drops is closed. That is
         # not done at exit, where the program's own handlers may still read it.
         weakref.finalize(self, self._prefetch.close).atexit = False
@@ -41,18 +54,18 @@ class BaseWatch(Iterator[Item]):
     def report(self) -> Callable[[str], None]:
         """Set this to get a sentence when no node answers any more, and when one answers again.
 
-        It is called in the watch's own thread.
+        It is called in the thread that waits for the next item.
         """
-        return self._streams.report
+        return self._reporter.report
 
     @report.setter
     def report(self, report: Callable[[str], None]) -> None:
-        self._streams.report = report
+        self._reporter.report = report
 
     @property
     def is_silent(self) -> bool:
         """Whether no node answers any more. It changes just before each call of `report`."""
-        return self._streams.is_silent
+        return self._reporter.is_silent
 
     def __next__(self) -> Item:
         item = self.next()

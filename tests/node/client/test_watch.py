@@ -205,3 +205,24 @@ def test_a_fork_during_a_wait_is_an_error_that_names_the_fix(monkeypatch):
         with pytest.raises(RuntimeError, match="after the fork"):
             watch.next(5)
         monkeypatch.undo()
+
+
+def test_report_is_called_in_the_thread_that_reads_the_watch(node):
+    """A callback may use what belongs to the program's thread, such as an SQLite connection."""
+    node.post("x", "report/1")
+    calls = []
+
+    def report(sentence):
+        calls.append((threading.current_thread(), watch.is_silent))
+
+    def cut_again():
+        if not calls:
+            relay.cut_at(0, cut_again)
+
+    with relay_to(node.port) as relay, Client(relay.url).watch(since="all", prefix="report/") as watch:
+        watch.report = report
+        assert watch.next(30).id == "report/1"
+        cut_again()
+        node.post("x", "report/2")
+        assert watch.next(30).id == "report/2"
+    assert calls == [(threading.current_thread(), True), (threading.current_thread(), False)]
