@@ -184,7 +184,7 @@ class HouseholdRun(LastWordRun):
     def _disagreements(self):
         excused = self._excused()
         waiting = {
-            (item.record.id, "nothing", f"waiting at {host}")
+            (item.id, "nothing", f"waiting at {host}")
             for host in self.world.living()
             for item in host.sender().backlog
             if item.name not in excused and not is_from_the_future(item.time_stamp, host.wall_ms())

@@ -1,10 +1,12 @@
 """The services outside the cluster, and what they have accepted."""
 
 from collections import Counter, defaultdict
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
 from node.delivery.failure import Failure
+from storage import StoreUnreadable
 
 ANSWER_S = 15.0
 
@@ -52,6 +54,9 @@ class Receiver:
     def request(self, host, rule, job, done):
         world = host.world
         way_s = world.rng.uniform(0.01, 0.1)
+        records = []
+        with suppress(StoreUnreadable):
+            records = [item.notice or host.store.by_digest(item.record_key[8:], 0) for item in job.items]
 
         def answer(after_s, refusal):
             world.at(world.now_s + after_s, partial(host.do, partial(done, refusal)))
@@ -66,7 +71,7 @@ class Receiver:
                 refusal = Failure("403", status=403)
             if refusal is None:
                 world.note(f"{rule} gets {job.message.text!r} from {host}")
-                self.got[rule].append(Delivery(world.now_s, host, job.message, [i.record for i in job.items]))
+                self.got[rule].append(Delivery(world.now_s, host, job.message, records))
                 self.on_accept(host)
             if self.loses_answers or host.address in world.dark:
                 answer(ANSWER_S, Failure("no answer", unreachable=True, timed_out=True))

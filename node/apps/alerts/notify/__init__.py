@@ -23,7 +23,8 @@ Every node runs these stages for each rule:
                     retry              how long to wait after a failure
                     settling           how long to wait for `Delivered` entries that are on their way
                     relinking          how long alarms wait for links, after a time without a way out
-    what            backlog            the records that wait
+    what            cursor             how far the store has been read
+                    backlog            the records that wait
                     open_alerts        waiting corrections, where `current_states` and `last_sent` differ
                     jobs               which of them go into the next request; `message` has the words
                     delay_notes        what a late message says of its delay

@@ -26,7 +26,9 @@ from node.apps.alerts.notify.message import DEFAULT_PRIORITY, priority_in
 from node.apps.alerts.notify.notification_log import KEY_BYTES, Delivered
 from node.apps.alerts.notify.rate_limit import CATEGORIES, OTHERS, NoticeCategories, category_for
 from node.apps.alerts.notify.rule import HIGHEST_PRIORITY, MACHINE_DOWN_PRIORITY, Rule
-from storage import Store
+from node.apps.packed_set import PackedSet
+from storage import Store, StoreUnreadable
+from storage.sums import TIME_BYTES
 from validator import Record
 from validator.series import (
     ENDED_TAG,
@@ -48,6 +50,9 @@ LATE_WAIT_S: Final = 3.0
 
 # A record that a service has refused or left unanswered this often is deprioritized: the others go first.
 REFUSALS_MAX: Final = 3
+
+# So many items that no longer wait may stay among the late ones.
+_LATE_SLACK: Final = 1_000
 
 
 class SeriesKey(NamedTuple):
@@ -77,13 +82,17 @@ class Item(NamedTuple):
 
     Attributes:
         key: stands for it in a `Delivered`.
+        record_key: finds its record in the store (`Backlog.record_of`).
+        notice: the record of a notice or a correction. No other text is kept here.
         series: None if no other record can outdate it.
         change: None if it is no notice.
     """
 
     time_stamp: int
     key: bytes
-    record: Record
+    id: str
+    record_key: bytes
+    notice: Record | None
     category: str
     series: SeriesKey | None
     rank: Rank
@@ -94,7 +103,7 @@ class Item(NamedTuple):
 
     @property
     def name(self) -> str:
-        return self.series.name if self.series else self.record.id
+        return self.series.name if self.series else self.id
 
     def says(self, *states: State) -> bool:
         return self.change is not None and self.change.state in states
@@ -132,7 +141,8 @@ class Backlog:
         self._queues: dict[str, list[Place]] = {category: [] for category in CATEGORIES}
         self._unanswered = set[bytes]()  # the keys among `_refusals` whose last request got no answer
         self._unconfirmed: dict[str, Item] = {}  # by the id of the record that would confirm each
-        self._delivered_ms: dict[bytes, int] = {}  # the time stamp of the `Delivered`, by the item's key
+        # The key of each item that was sent, and then the time stamp of its `Delivered`.
+        self._delivered = PackedSet(KEY_BYTES + TIME_BYTES)
         self._newest_sent: dict[SeriesKey, _NewestSent] = {}
 
     def __len__(self) -> int:
@@ -143,6 +153,13 @@ class Backlog:
 
     def items_in(self, delivered: Delivered) -> list[Item]:
         return [self._items[key] for key in _split_keys(delivered.keys) if key in self._items]
+
+    def record_of(self, item: Item) -> Record:
+        """Return the record of an item that waits. Raises StoreUnreadable, also if it proves damaged."""
+        record = item.notice or self._store.by_digest(item.record_key[TIME_BYTES:], 0)
+        if record is None:
+            raise StoreUnreadable("a record is damaged on the disk")
+        return record
 
     # --- what happens -----------------------------------------------------------------------------------
 
@@ -163,10 +180,13 @@ class Backlog:
     def apply_delivered(self, delivered: Delivered, time_stamp: int, now: Now) -> None:
         """Remove the items that were sent, and remember them, since a `Delivered` may precede its records."""
         for key in _split_keys(delivered.keys):
-            self._delivered_ms[key] = time_stamp
+            self._delivered.add(key.ljust(KEY_BYTES) + time_stamp.to_bytes(TIME_BYTES))
             if item := self._items.get(key):
                 self.discard(item)
                 self._note_sent(item, now)
+        # After a start, a whole day's records are late, and `heads` is not called until all are read.
+        if len(self._late) > 2 * len(self._items) + _LATE_SLACK:
+            self._late = deque(late for late in self._late if late.item.key in self._items)
 
     def add_correction(self, record: Record, change: StateChange, now: Now) -> None:
         """Add a message of `open_alerts`. It waits until it is sent or discarded, or a notice replaces it."""
@@ -177,6 +197,8 @@ class Backlog:
         item = Item(
             record.time_stamp,
             record.digest[:KEY_BYTES],
+            record.id,
+            record.key,
             record,
             self._categories.category_of(name, self._priority_for_category(priority)),
             SeriesKey(name, is_notice=True),
@@ -225,7 +247,7 @@ class Backlog:
         self._unanswered &= self._refusals.keys()
         floor_ms = wall_ms - self._ttl_ms
         self._unconfirmed = {id: item for id, item in self._unconfirmed.items() if item.time_stamp > floor_ms}
-        self._delivered_ms = {key: at for key, at in self._delivered_ms.items() if at > floor_ms}
+        self._delivered.retain(lambda entry: int.from_bytes(entry[KEY_BYTES:]) > floor_ms)
         self._newest_sent = {
             series: sent for series, sent in self._newest_sent.items() if sent.time_stamp > floor_ms
         }
@@ -310,7 +332,20 @@ class Backlog:
         key = record.digest[:KEY_BYTES]
         priority = priority_in(record.attributes)
         change = change_in(record, is_alarm=is_alarm) if notice else None
-        return Item(record.time_stamp, key, record, category, series, rank, priority, is_alarm, change)
+        kept = record if notice else None
+        return Item(
+            rank.time_stamp,
+            key,
+            record.id,
+            record.key,
+            kept,
+            category,
+            series,
+            rank,
+            priority,
+            is_alarm,
+            change,
+        )
 
     def _priority_for_category(self, priority: int) -> int:
         # No rate limit holds for a webhook, so priority does not change its order.
@@ -333,7 +368,7 @@ class Backlog:
         return HIGHEST_PRIORITY  # the alarm's priority is unknown
 
     def _add(self, item: Item, now: Now, *, is_late: bool) -> None:
-        if item.key in self._delivered_ms:
+        if self._delivered.find(item.key):
             self._note_sent(item, now)
         elif item.key not in self._items:
             self._items[item.key] = item
@@ -360,19 +395,17 @@ class Backlog:
             return True
         # Newer notices are let past one that has got no answer, but a webhook is still to get each.
         if not self._is_outdated(item) or (self._rule.is_webhook and item.key in self._unanswered):
-            if item.record.ends_at(self._ttl_ms) <= wall_ms:
+            if int.from_bytes(item.record_key[:TIME_BYTES]) + self._ttl_ms <= wall_ms:
                 self.expired += 1
-            elif self._is_unconfirmed(item, wall_ms):
-                self._unconfirmed[origins.confirmation_id(item.record)] = item
-            elif self._store.has(item.record.digest):
+            elif item.notice and item.change and self._is_unconfirmed(item.notice, wall_ms):
+                self._unconfirmed[origins.confirmation_id(item.notice)] = item
+            elif self._store.has(item.record_key[TIME_BYTES:]):
                 return True
         del self._items[item.key]
         return False
 
-    def _is_unconfirmed(self, item: Item, wall_ms: int) -> bool:
-        if self._rule.is_webhook or item.change is None:
-            return False
-        return origins.is_unconfirmed(item.record, self._store, wall_ms)
+    def _is_unconfirmed(self, notice: Record, wall_ms: int) -> bool:
+        return not self._rule.is_webhook and origins.is_unconfirmed(notice, self._store, wall_ms)
 
     def _is_outdated(self, item: Item) -> bool:
         newest = self._newest_sent.get(item.series) if item.series else None

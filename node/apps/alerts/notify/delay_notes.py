@@ -16,12 +16,12 @@ def for_record(item: Item, current: CurrentState | None, wall_ms: int) -> str:
     delay_ms = wall_ms - item.time_stamp
     is_delayed = delay_ms > DELAYED_MS
     delay = f"delayed by {rough_duration_text(delay_ms)}" if is_delayed else ""
-    if current is None or item.change is None or item.change.state == "up":
+    if current is None or item.notice is None or item.change is None or item.change.state == "up":
         return delay
-    if REMINDER_TAG in tags_in(item.record.attributes):  # Its text says how long the alert has been open.
+    if REMINDER_TAG in tags_in(item.notice.attributes):  # Its text says how long the alert has been open.
         return delay
     lasted_ms = wall_ms - current.since_ms
-    if current.state == item.change.state and is_planned(item.record) and lasted_ms > DELAYED_MS:
+    if current.state == item.change.state and is_planned(item.notice) and lasted_ms > DELAYED_MS:
         # An alarm that is due for longer than a record lives has a later time stamp, which hides its delay.
         return f"delayed; {_lasted(current, wall_ms)}"
     if not is_delayed or current.is_gone:

@@ -71,14 +71,12 @@ def for_person(
     return Job(message, connect_s, items, head.category)
 
 
-def for_webhook(
-    backlog: Backlog, heads: Sequence[Item], message_of: MessageOf, connect_s: float, now: Now
-) -> Job:
-    """Return the job for the next record. A webhook gets each one, but notices overtake a flood of others."""
+def next_for_webhook(backlog: Backlog, heads: Sequence[Item]) -> Item:
+    """Return the next item. A webhook gets each one, but notices overtake a flood of others."""
     item = heads[0]
     if backlog.queue_length(OTHERS) > BURST:
         item = min(heads, key=lambda head: (backlog.is_deprioritized(head), head.category == OTHERS))
-    return Job(message_of(item, now), connect_s, (item,))
+    return item
 
 
 def for_heartbeat(context: NodeContext, last_success_ms: int, connect_s: float) -> Job:
@@ -111,7 +109,7 @@ def delivered_for(
     for start in range(0, max(len(job.items), 1), DELIVERED_KEYS_MAX):
         items = job.items[start : start + DELIVERED_KEYS_MAX]
         keys = b"".join(item.key for item in items)
-        alarms = tuple((item.record.id, item.name, item.rank.planned) for item in items if item.is_alarm)
+        alarms = tuple((item.id, item.name, item.rank.planned) for item in items if item.is_alarm)
         delivered = Delivered(
             node=node_id,
             at=bucket.at,

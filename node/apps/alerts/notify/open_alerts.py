@@ -41,6 +41,7 @@ from node.apps.alerts.notify.message import Message, message_of, with_note
 from node.apps.alerts.notify.notification_log import KEY_BYTES, Delivered, SentState
 from node.apps.alerts.notify.rule import Rule
 from node.delivery.failure import Failure
+from storage import StoreUnreadable
 from validator import Record, write_label
 from validator.series import RECOVERED_TAG, tags_in, value_id
 from validator.stored_time import is_from_the_future
@@ -210,7 +211,8 @@ class OpenAlerts:
         return self._states.has_run_since(item.name, item.time_stamp)
 
     def _is_unheard_recovery(self, item: Item, now: Now) -> bool:
-        if RECOVERED_TAG not in tags_in(item.record.attributes) or item.record.raw.endswith(NEW_DISK):
+        notice = item.notice
+        if notice is None or RECOVERED_TAG not in tags_in(notice.attributes) or notice.raw.endswith(NEW_DISK):
             return False
         if self._has_earlier_sender or self._last_sent.may_have_open_alert(item.name):
             return False
@@ -219,7 +221,7 @@ class OpenAlerts:
 
     def message_of(self, item: Item, now: Now) -> Message:
         """Return the message for an item. If it is late, it says so, and how long the alert has been open."""
-        message = self._with_alarm(message_of(item.record), item)
+        message = self._with_alarm(self._plain_message(item), item)
         if self._rule.is_webhook and not item.is_correction:
             return message
         current = self._states.current_state(item.change.name, now.wall_ms) if item.change else None
@@ -229,6 +231,19 @@ class OpenAlerts:
         message = replace(message, id=f"{item.name}~{id_suffix(message.id)}", record=None)
         cut_off = self._context.name if self._context.machines.reaches_no_watched else ""
         return with_note(message, delay_notes.for_correction(current, cut_off, now.wall_ms))
+
+    def _plain_message(self, item: Item) -> Message:
+        """Return the message for an item's record. If that cannot be read, a person still gets its name.
+
+        Raises StoreUnreadable for a webhook, because a program would take the name for the record.
+        """
+        try:
+            return message_of(self._backlog.record_of(item))
+        except StoreUnreadable:
+            if self._rule.is_webhook:
+                raise
+            text = f"{item.name} (its text cannot be read from the disk of {self._context.name})"
+            return Message(item.id, "", text, item.priority, sequence=item.name)
 
     def _with_alarm(self, message: Message, item: Item) -> Message:
         """Return the message with the keys by which an alert sounds on ntfy, and its end replaces it."""
@@ -246,7 +261,7 @@ class OpenAlerts:
         if len(items) != 1 or not self._rule.url.lower().startswith("ntfy+"):
             return ""
         (item,) = items
-        return id_suffix(item.record.id) if item.change and item.change.state != "up" else ""
+        return id_suffix(item.id) if item.change and item.change.state != "up" else ""
 
     def begin(self, items: Sequence[Item], now: Now) -> None:
         """Note that a request for these items is about to be made."""

@@ -16,11 +16,13 @@ from node.apps.alerts.notify import jobs
 from node.apps.alerts.notify.backlog import LATE_WAIT_S, Backlog, Item
 from node.apps.alerts.notify.context import ClusterState, NodeContext
 from node.apps.alerts.notify.current_states import CurrentStates, is_about_health
+from node.apps.alerts.notify.cursor import Cursor
 from node.apps.alerts.notify.cut_off import CutOff
 from node.apps.alerts.notify.daily_limit import DailyCount, DailyLimit
 from node.apps.alerts.notify.delivery_tests import DeliveryTests
 from node.apps.alerts.notify.election import Election
 from node.apps.alerts.notify.jobs import Job
+from node.apps.alerts.notify.message import own_message
 from node.apps.alerts.notify.notification_log import (
     DELIVERED_KEYS_MAX,
     Delivered,
@@ -38,15 +40,12 @@ from node.apps.alerts.notify.rule import Rule
 from node.apps.alerts.notify.settling import Settling
 from node.apps.alerts.plans import firing
 from node.delivery.failure import Failure
-from storage import candidates_of
+from storage import StoreUnreadable
 from validator import FUTURE_MS_MAX, Record
 from validator.stored_time import is_from_the_future
 
 # The time between passes that forget what has expired.
 PRUNE_S: Final = 600.0
-
-# One call of `read` takes in at most so many records, so that a large store does not block the node.
-READ_RECORDS: Final = 1_000
 
 # Records may be posted for this long between a jump of the clock and the first entry of the log after it.
 _JUMP_NOTICED_MS: Final = 30_000
@@ -101,7 +100,7 @@ class RuleSender:
         self._tests = DeliveryTests(context.node_id)
         self._log = NotificationLog(key, rule.created, context.admission, self._apply)
         self._context = context
-        self._seq = 0  # of the last record that was read
+        self._cursor = Cursor(rule, context.store)
         self._floor_ms: int | None = None  # no record that is stamped earlier is read
         self._pruned_s = -inf
         self._home_s = -inf  # since when this node has been at home; infinity while it is roaming
@@ -254,14 +253,20 @@ class RuleSender:
     def _next_heartbeat_ms(self) -> int:
         return self._retry.last_success_ms + self.rule.every_ms
 
-    def _job_for(self, due: list[Item], held: dict[bytes, Reason], now: Now) -> Job:
+    def _job_for(self, due: list[Item], held: dict[bytes, Reason], now: Now) -> Job | Reason:
         may_give_way = len(self._election.line) > 1 and not self._retry.own_failures
         connect_s = jobs.CONNECT_S if may_give_way else jobs.PATIENT_CONNECT_S
         if self.rule.every_ms:
             return jobs.for_heartbeat(self._context, self._retry.last_success_ms, connect_s)
         message_of = self._open_alerts.message_of
         if self.rule.is_webhook:
-            return jobs.for_webhook(self.backlog, due, message_of, connect_s, now)
+            item = jobs.next_for_webhook(self.backlog, due)
+            try:
+                return Job(message_of(item, now), connect_s, (item,))
+            except StoreUnreadable as error:  # As after any failure, the next node in line takes over.
+                self._open_alerts.begin((item,), now)
+                self._record_failure(Job(own_message(item.id, ""), 0, (item,)), Failure(str(error)), now)
+                return Reason.BACKING_OFF
         folded = self._cut_off.items(now) if due[0].says("down") else []
         if len({item.name for item in folded}) > 1:
             return Job(self._cut_off.message(folded), connect_s, folded, due[0].category)
@@ -275,7 +280,7 @@ class RuleSender:
         if self.reason is Reason.AWAY:  # That can last for days, on a battery.
             return inf
         needs_ticket = self._election.own_ticket is None and not self.cannot_send
-        if self.backlog or self._tests.pending or needs_ticket:
+        if self.backlog or self._tests.pending or needs_ticket or self._cursor.has_retry_due(now):
             return 0.0
         if self.rule.every_ms:
             return (self._next_heartbeat_ms() - now.wall_ms) / 1000
@@ -356,20 +361,15 @@ class RuleSender:
 
     def read(self, now: Now) -> None:
         """Pass the store's next arrivals to the backlog and the log."""
-        store = self._context.store
         if self._floor_ms is None:
             self._floor_ms = self._start_ms(now)
-        arrived = candidates_of(store)(self._seq, now.wall_ms, READ_RECORDS, floor_ms=self._floor_ms)
-        for seq, record in arrived:
-            self._seq = seq
+        for record in self._cursor.read(self._floor_ms, now):
             if is_reserved(record):
                 self._log.read(record, now)
                 self.backlog.apply_confirmation(record.id, now)
             elif self._follows_rule(record, self._floor_ms, now):
                 self.backlog.apply_record(record, now)
-        self.is_behind = len(arrived) == READ_RECORDS
-        if not self.is_behind:
-            self._seq = store.statistics().seq
+        self.is_behind = self._cursor.is_behind
 
     def continue_from(self, replaced: "RuleSender") -> None:
         """Keep what the store cannot tell again: the count of expired records, and the sent states."""

@@ -15,6 +15,7 @@ from validator.series import DOWN_TAG, FAILED_TAG, MISSING_TAG, RECOVERED_TAG
 START_MS = 1_800_000_000_000
 TTL_MS = 60_000
 WEBHOOK = "https://hook.example/"
+BY_DIGEST = {}
 
 
 def at(seconds):
@@ -22,13 +23,16 @@ def at(seconds):
 
 
 def record(id, seconds=0, **attributes):
-    return Record.of(id, "text", "", at(seconds).wall_ms, label=write_label(attributes))
+    made = Record.of(id, "text", "", at(seconds).wall_ms, label=write_label(attributes))
+    return BY_DIGEST.setdefault(made.digest, made)
 
 
 def backlog_of(*records, retracted=(), url="ntfy+https://ntfy.example/topic", **filters):
     """Each record arrives on time."""
     store = SimpleNamespace(
-        get=lambda id, wall_ms: None, has=lambda digest: all(each.digest != digest for each in retracted)
+        get=lambda id, wall_ms: None,
+        by_digest=lambda digest, wall_ms: BY_DIGEST[digest],
+        has=lambda digest: all(each.digest != digest for each in retracted),
     )
     checks = SimpleNamespace(definition=lambda name: None)
     backlog = Backlog(Rule("phone", url, 0, **filters), store, checks, TTL_MS)
@@ -42,7 +46,7 @@ def mark_sent(backlog, sent):
 
 
 def next_records(backlog, seconds=2, held=()):
-    return [item.record for item in backlog.heads(at(seconds), held)]
+    return [backlog.record_of(item) for item in backlog.heads(at(seconds), held)]
 
 
 @pytest.mark.parametrize(
@@ -117,7 +121,7 @@ def test_a_record_that_is_often_refused_lets_a_newer_one_go_first():
     backlog = backlog_of(refused, newer)
     for _ in range(REFUSALS_MAX):
         (head,) = backlog.heads(at(2))
-        assert head.record == refused
+        assert backlog.record_of(head) == refused
         backlog.apply_refusals(head.key, backlog.refusals_of(head) + 1, at(2))
     assert next_records(backlog) == [newer]
 
@@ -133,4 +137,7 @@ def test_a_held_item_lets_the_next_one_go_and_keeps_its_place():
 def test_a_name_that_flaps_moves_to_the_repeats():
     notices = [record(f"jobs/{n}", n, series="a", tags=FAILED_TAG) for n in range(STREAK_MAX + 1)]
     heads = backlog_of(*notices).heads(at(STREAK_MAX))
-    assert [(item.record, item.category) for item in heads] == [(notices[0], NOTICES), (notices[-1], REPEATS)]
+    assert [(item.notice, item.category) for item in heads] == [
+        (notices[0], NOTICES),
+        (notices[-1], REPEATS),
+    ]
