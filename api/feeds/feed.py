@@ -9,6 +9,7 @@ encoded chunk through the `ChunkCache`.
 import math
 from collections import deque
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple
 
@@ -35,7 +36,7 @@ from api.feeds.encodings import (
 )
 from api.feeds.watches import Watch
 from eventbus import Event, PeerDown, PeerUp, RecordExpired, RecordSuperseded
-from node.core import Core
+from node.core import Core, StoreUnreadable
 from validator import Record
 from validator.series import covers_name, ending_of, is_readable, name_in, name_of
 
@@ -226,19 +227,23 @@ class ChunkCache:
 
     def _arrivals(self, position: FeedPosition, prefix: Prefix) -> list[tuple[int, Record | None]]:
         """Return the candidates for a chunk. The last chunk reaches the newest record of any topic."""
+        node = self._node
         seq, floor_ms = position.seq, 0 if position.floor_until else position.floor_ms
         if seq < position.picks_until:
-            found = [
-                entry
-                for pick in position.picks
-                if pick > seq
-                for entry in self._node.arrivals(pick - 1, 1)
-                if entry[0] == pick
-            ]
-            return [*found, (position.picks_until, None)]
-        arrived = self._node.arrivals(seq, CHUNK_RECORDS, tombstones=True, prefix=prefix, floor_ms=floor_ms)
-        if len(arrived) < CHUNK_RECORDS and (arrived[-1][0] if arrived else seq) < self.newest_seq:
-            arrived.append((self.newest_seq, None))
+            picks = [pick for pick in position.picks if pick > seq]
+            records = node.reader.by_seqs(picks, node.wall_ms(), FEED_CHUNK_BYTES) if picks else []
+            found = list(zip(picks, records, strict=False))
+            return found if len(found) < len(picks) else [*found, (position.picks_until, None)]
+        arrived = node.arrivals(
+            seq, CHUNK_RECORDS, tombstones=True, prefix=prefix, floor_ms=floor_ms, bytes_max=FEED_CHUNK_BYTES
+        )
+        last_seq = arrived[-1][0] if arrived else seq
+        if len(arrived) == CHUNK_RECORDS or last_seq >= self.newest_seq:
+            return arrived
+        # A read from the disk may have stopped early. If the next record is unreadable, the next chunk fails.
+        with suppress(StoreUnreadable):
+            if not arrived or not node.arrivals(last_seq, 1, prefix=prefix, floor_ms=floor_ms):
+                arrived.append((self.newest_seq, None))
         return arrived
 
     def _make(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:

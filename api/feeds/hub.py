@@ -214,7 +214,7 @@ class Feeds:
     def require_readable(self, start: Position, prefix: Prefix) -> None:
         """Raise StoreUnreadable if a feed would break off at once. Call this before its response begins."""
         # The readers of a dead node arrive together, and most need none of the oldest records.
-        if start.reset:
+        if start.reset and not self.node.reader.trouble:
             return
         self.node.arrivals(
             start.after_seq, CHUNK_RECORDS, prefix=prefix, floor_ms=start.floor_ms, bytes_max=FEED_CHUNK_BYTES

@@ -136,7 +136,11 @@ class Replay:
         yield from self.young_records()
 
     def old_records(self, after: bytes, end: bytes) -> Iterator[ReplayStep]:
-        while page := [record for record in self.node.page(after, CHUNK_RECORDS) if record.key < end]:
+        while page := [
+            record
+            for record in self.node.page(after, CHUNK_RECORDS, bytes_max=FEED_CHUNK_BYTES)
+            if record.key < end
+        ]:
             events: list[FeedEvent] = []
             size = 0
             for record in page:
@@ -170,7 +174,12 @@ class Replay:
 
     def _arrivals(self, seq: int) -> list[tuple[int, Record | None]]:
         arrived = self.node.arrivals(
-            seq, CHUNK_RECORDS, tombstones=True, prefix=self.prefixes, floor_ms=self.survey.span.cutoff_ms
+            seq,
+            CHUNK_RECORDS,
+            tombstones=True,
+            prefix=self.prefixes,
+            floor_ms=self.survey.span.cutoff_ms,
+            bytes_max=FEED_CHUNK_BYTES,
         )
         return [entry for entry in arrived if entry[0] <= self.survey.newest_seq]
 

@@ -381,7 +381,8 @@ class Files:
         self._left_out = False
         for id in list(self._followed):
             self.get(id)
-        candidates = StoreReader(self._store).candidates
+        # Files and hidden records always stay in memory.
+        candidates = partial(StoreReader(self._store).candidates, disk_prefixes=())
         seq = 0
         while self._store.statistics().extended and (arrived := candidates(seq, self._wall_ms(), 500)):
             for _, record in arrived:

@@ -23,14 +23,14 @@ class Filled:
         post(node, "x", "busy/new")
         self.rare = [record.id[5:] for record in records if record.id.startswith("rare/")]
         self.busy = [record.id[5:] for record in records if record.id.startswith("busy/")]
-        self.visited, candidates = 0, node._candidates
+        self.visited, candidates = 0, node.reader.candidates
 
         def counting(*args, **kwargs):
             found = candidates(*args, **kwargs)
             self.visited += len(found)
             return found
 
-        node._candidates = counting
+        node.reader.candidates = counting
 
     async def get(self, target, *headers):
         self.visited = 0
