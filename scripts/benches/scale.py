@@ -13,6 +13,7 @@ from functools import partial
 from random import Random
 from statistics import median
 
+from cluster.membership.member_list import FACT_S
 from scripts.benches.idle import SETTLE_S, idle_cost
 from scripts.benches.latency import Rig, subscribe, time_post
 from scripts.benches.load import post_request
@@ -20,7 +21,9 @@ from scripts.benches.nodes import Totals, bench_cluster, connect, listens, raw_o
 from scripts.benches.report import Figures, Step
 from tests.processes import NodeProcess, wait_until
 
-IDLE_S = 10.0
+# Each node tells all others once in this time that it is alive.
+IDLE_S = FACT_S
+
 WARM_UP_POSTS = 5
 POST_PAUSE_S = 0.3
 BATCH_RECORDS = 1_000
