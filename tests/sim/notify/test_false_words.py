@@ -162,3 +162,19 @@ def test_a_machine_whose_notice_has_expired_unsent_is_not_said_to_be_back():
     house.blackout(DAY_S)
     house.run(40)
     assert house.phone() == []
+
+
+def test_a_sender_that_dies_while_it_still_cannot_connect_sends_no_recovery():
+    house = House((0,))
+    (nas,) = house.first
+    house.watch(nas, "job", every(8 * DAY_S))
+    house.receiver.is_unreachable = True
+    house.report(nas, "job", "exit 1")
+    house.run(25)
+    assert nas.sender().is_busy
+    house.receiver.is_unreachable = False
+    (nas,) = house.blackout(DAY_S)
+    house.run(3)
+    house.report(nas, "job")
+    house.run(30)
+    assert house.phone() == []

@@ -4,6 +4,9 @@ When the line of a house is cut, its nodes miss the machines outside, and their 
 When the line returns, a retry usually comes before the links do, which disprove it all. So a sender that
 could not connect holds such alarms back. It sends what else waits, or else only probes. Once it gets a
 connection, it waits until no watched machine is missing, or until each has been dialled again.
+
+Such a sender also probes before any other notice. A request sets `last_sent` to `maybe`, so if the node died
+while it tried to connect, people would get the recovery from an alert that has never left.
 """
 
 from math import inf
@@ -29,7 +32,7 @@ class Relinking:
         self._reconnected_s = -inf  # when a request first got one after that
 
     def note_result(self, failure: Failure | None, now: Now) -> None:
-        if failure is not None and failure.unconnected:
+        if failure is not None and failure.unconnected and failure.unreachable:
             self._unconnected_s = now.s
         elif self.is_unconnected(now):
             self._unconnected_s = -inf

@@ -183,6 +183,8 @@ class RuleSender:
             return self._decide(cluster, now, is_caught_up=is_caught_up, may_beat=may_beat)
         # If the first item is held, the next may be one that is repeated only rarely. That delays no probe.
         if (free or self.rule.every_ms) and not self._is_backing_off(free, now):
+            if free and free[0].change and self._relinking.is_unconnected(now):
+                return jobs.for_probe()
             return self._job_for(free, held, now)
         if Reason.RELINKING in held.values() and self._relinking.is_unconnected(now):
             return jobs.for_probe()
