@@ -11,9 +11,7 @@ from typing import IO, TYPE_CHECKING, Any, Literal
 
 from msgspec.structs import replace
 
-# The package imports its slow names at their first use. An annotation such as `lazy.Watch` thus costs nothing
-# at the start, and `typing.get_type_hints` can still resolve it.
-from node import client as lazy
+from node.client import lazy
 from node.client.base_client import BaseClient
 from node.client.encoding import record_path, wait_query
 from node.client.ids import LearnedPrefix
