@@ -33,6 +33,8 @@ FLUSH_S = 600.0
 # A removed text stays on the disk so long at most.
 ERASE_S = 30.0
 
+RegistryListener = Callable[[Sequence[RegistryEntry]], None]
+
 
 class RegistryDisk(Disk[RegistryEntry], Protocol):
     """A disk with a log.
@@ -54,11 +56,7 @@ class RegistryDisk(Disk[RegistryEntry], Protocol):
 
 
 class Registry(TableService[RegistryEntry]):
-    """The registry of a running node.
-
-    Each of `listeners` gets the entries that have changed, or none if a member has come or gone. A listener
-    must not block.
-    """
+    """The registry of a running node."""
 
     def __init__(
         self,
@@ -72,7 +70,7 @@ class Registry(TableService[RegistryEntry]):
         self._guard = guard
         self.table: RegistryTable = engine.registry_table
         self.machines: Machines = engine.machines
-        self.listeners: list[Callable[[Sequence[RegistryEntry]], None]] = []
+        self._listeners: list[tuple[RegistryListener, str]] = []
         self._log: RegistryDisk | None = None
         self._unsaved_keys: dict[str, None] = {}  # of the entries for the next append, in order
         self._is_compaction_due = True
@@ -81,6 +79,13 @@ class Registry(TableService[RegistryEntry]):
     @property
     def is_ready(self) -> bool:
         return self._engine.ready and not self._exchange.awaited
+
+    def listen(self, listener: RegistryListener, part: str) -> None:
+        """Call `listener` with the entries that have changed, or with none if a member has come or gone.
+
+        A listener must not block. Its exceptions count as failures of `part`.
+        """
+        self._listeners.append((listener, part))
 
     def write(self, entries: Sequence[RegistryEntry]) -> None:
         self._feed(io.ChangeTable(REGISTRY_FEATURE, entries))
@@ -108,8 +113,8 @@ class Registry(TableService[RegistryEntry]):
 
     def _changed(self, effect: io.TableChanged) -> None:
         self._unsaved_keys.update(dict.fromkeys(entry.key for entry in effect.entries))
-        for listener in self.listeners:
-            with self._guard.catching("registry"):
+        for listener, part in self._listeners:
+            with self._guard.catching(part):
                 listener(effect.entries)
 
     # --- the disk ---------------------------------------------------------------------------------------

@@ -30,7 +30,7 @@ async def test_a_sender_that_cannot_be_loaded_fails_the_request_and_not_the_node
     monkeypatch.setitem(sys.modules, "node.apps.alerts.notify.destinations", None)
     assert driver.url_error("https://example.org/") == ""  # so the node stands in line, and tries again
     unused = SimpleNamespace()
-    refusal = await driver._send(unused, unused, unused, 1.0, 0)
+    refusal = await driver.send(unused, unused, unused, 1.0, 0)
     assert refusal.reason == "internal error (ModuleNotFoundError)"
 
 

@@ -1,22 +1,28 @@
-"""Join the rules of alerts, for real and simulated nodes alike. No I/O and no clock of its own."""
+"""Build and run alerts, for real and simulated nodes alike. No I/O and no clock of its own."""
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from cluster.protocol.engine_io import Now
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.machines import Machines
+from cluster.registry.service import RegistryListener
 from cluster.registry.table import RegistryTable
 from eventbus import EventBus
 from node.admission import Admission
 from node.apps.alerts.checks.checks import Checks
 from node.apps.alerts.members.alarm_parts import AlarmParts
+from node.apps.alerts.members.driver import run_monitor
 from node.apps.alerts.members.health import Health
 from node.apps.alerts.members.health_checks import StoreCheck, clock_finding, disk_finding, journal_finding
 from node.apps.alerts.members.monitor import Monitor
 from node.apps.alerts.notify.context import NodeContext
+from node.apps.alerts.notify.driver import run_forwarder
 from node.apps.alerts.notify.forwarder import Forwarder
 from node.apps.alerts.plans.index import PlanIndex
+from node.apps.alerts.runtime import Runtime
+from node.apps.alerts.scheduling.driver import run_scheduler
 from node.apps.alerts.scheduling.planner import Planner
 from node.apps.alerts.scheduling.scheduler import Scheduler
 from node.apps.values.values import Values
@@ -46,6 +52,7 @@ class Environment:
     admission: Admission
     table: RegistryTable
     write: Callable[[Sequence[RegistryEntry]], None]
+    listen_to_registry: Callable[[RegistryListener, str], None]
     machines: Machines
     reached: Callable[[], Collection[str]]
     now: Callable[[], Now]
@@ -58,7 +65,7 @@ class Environment:
 
 
 class Alerts:
-    """The state of alerts on one node. A driver calls `tick` of `scheduler`, `monitor` and `forwarder`.
+    """The state and the tasks of alerts on one node.
 
     Args:
         restore: merges what the last run could not save. It is called when the room for alarms can be used,
@@ -66,6 +73,8 @@ class Alerts:
     """
 
     def __init__(self, env: Environment, values: Values, restore: Callable[[], None] | None = None) -> None:
+        self._bus = env.bus
+        self._machines = env.machines
         store, admission, table = env.store, env.admission, env.table
         admission.add_hooks(AlarmParts(table), "alerts")
         if restore is not None:
@@ -115,3 +124,11 @@ class Alerts:
             health=self.health,
         )
         self.forwarder = Forwarder(context, env.url_error, env.last_expired)
+        env.listen_to_registry(self.scheduler.tracker.on_entries, "alerts")
+
+    async def run(self, runtime: Runtime) -> None:
+        """Run the scheduler, the forwarder and the monitor. Their tasks end with the runtime."""
+        runtime.start_soon(partial(run_scheduler, self.scheduler, runtime))
+        runtime.start_soon(partial(run_forwarder, self.forwarder, self._bus, runtime))
+        if runtime.watches_machines:
+            await run_monitor(self.monitor, self._machines, runtime)

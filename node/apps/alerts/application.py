@@ -1,19 +1,31 @@
-"""Give `Alerts` a real node, and run their drivers."""
+"""Give `Alerts` a real node."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 
 import trio
 
+from cluster.protocol.engine_io import Now
+from cluster.registry.service import RegistryListener
+from cluster.saving import Saver
+from eventbus.log import Logger
+from eventbus.timer import Timer
 from node.application import Application
 from node.apps.alerts.alerts import Alerts, Environment
-from node.apps.alerts.members.driver import run_monitor
-from node.apps.alerts.notify.driver import run_forwarder, url_error
-from node.apps.alerts.scheduling.driver import run_scheduler
+from node.apps.alerts.notify.context import NodeContext
+from node.apps.alerts.notify.driver import send, url_error
+from node.apps.alerts.notify.jobs import Job
+from node.apps.alerts.notify.rule import Rule
+from node.apps.alerts.runtime import Runtime, TaskName
 from node.apps.alerts.spare_file import SpareFile
 from node.apps.values.values import Values
 from node.core import Core
+from node.data.saved_registry import write_member_id
+from node.delivery.failure import Failure
 from storage import durability_of
 from validator import Record
+
+_log = Logger("dayfly.node")
 
 
 class AlertsApplication(Application):
@@ -37,6 +49,7 @@ class AlertsApplication(Application):
             admission=core.admission,
             table=registry.table,
             write=registry.write,
+            listen_to_registry=registry.listen,
             machines=registry.machines,
             reached=core.cluster.reached,
             now=core.now,
@@ -48,7 +61,6 @@ class AlertsApplication(Application):
             last_expired=() if durability is None else durability.report.take_last_expired(),
         )
         self.alerts = Alerts(environment, values, self._restore)
-        registry.listeners.append(self.alerts.scheduler.tracker.on_entries)
 
     def _restore(self) -> None:
         if self._spare_file is not None:
@@ -57,12 +69,9 @@ class AlertsApplication(Application):
     async def run(self) -> None:
         core, alerts = self._core, self.alerts
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(run_scheduler, alerts.scheduler, core.cluster, core.now)
-            if core.enrolment is not None and core.data_dir is not None:
-                nursery.start_soon(run_monitor, alerts.monitor, core.cluster, core.data_dir, core.now)
             if self._spare_file is not None:
                 nursery.start_soon(self._spare_file.keep, core.wall_ms)
-            await run_forwarder(alerts.forwarder, core.cluster, core.bus, core.now)
+            await alerts.run(_NodeRuntime(core, alerts.forwarder.context, nursery))
 
     def on_sweep(self) -> None:
         self.alerts.health.update(self._core.wall_ms())
@@ -72,3 +81,39 @@ class AlertsApplication(Application):
         if not waiting:
             return {}
         return {record.digest: waiting.pop(record.digest) for record in records if record.digest in waiting}
+
+
+class _NodeRuntime(Runtime):
+    def __init__(self, core: Core, context: NodeContext, nursery: trio.Nursery) -> None:
+        self.cluster = core.cluster
+        self.watches_machines = core.enrolment is not None and core.data_dir is not None
+        self._core = core
+        self._context = context
+        self._nursery = nursery
+        self._id_saver = Saver(lambda why: _log.error("cannot save this machine's new id", error=why))
+
+    def now(self) -> Now:
+        return self._core.now()
+
+    def new_timer(self, task: TaskName) -> Timer:
+        return Timer()
+
+    def start_soon(self, task: Callable[[], Awaitable[None]]) -> None:
+        self._nursery.start_soon(task)
+
+    def listen_to_registry(self, listener: RegistryListener, part: str) -> None:
+        self._core.cluster.registry.listen(listener, part)
+
+    def has_key(self) -> bool:
+        return bool(self._core.cluster.security.accepted)
+
+    async def save_registry(self, timeout_s: float) -> None:
+        with trio.move_on_after(timeout_s):
+            await self._core.cluster.registry.wait_until_saved()
+
+    async def save_member_id(self, id: str) -> bool:
+        data_dir = self._core.data_dir
+        return data_dir is not None and await self._id_saver.write(partial(write_member_id, data_dir, id))
+
+    async def send(self, rule: Rule, job: Job) -> Failure | None:
+        return await send(self._context, rule, job.message, job.connect_s, self.now().wall_ms)

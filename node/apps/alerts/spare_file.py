@@ -85,7 +85,7 @@ class SpareFile:
         self._saver = Saver()  # It logs nothing, because the journal reports a bad disk.
         self._unsaved_entries: dict[str, RegistryEntry] = {}
         self._written: bytes | None = None  # the line in the file, or None if the file must be created
-        self._registry.listeners.append(self._note_entries)
+        self._registry.listen(self._note_entries, "alerts")
 
     def restore(self, admission: Admission, wall_ms: int) -> None:
         """Merge what the last run could not save. Call this before checks and senders are loaded."""

@@ -2,10 +2,7 @@
 
 from functools import partial
 
-from cluster.protocol import engine_io as io
-from cluster.protocol.messages import REGISTRY_FEATURE
 from cluster.registry.service import FLUSH_S
-from tests.node.apps.alerts.scheduling import add_scheduling
 from tests.sim.driven import RegistryHost
 from tests.sim.later.host import PlanHost
 
@@ -24,23 +21,6 @@ class CheckHost(RegistryHost, PlanHost):
         engine.registry.restore(self._registries.get(self.machine, ()))
         return engine
 
-    def _add_scheduling(self, expired):
-        add_scheduling(
-            self,
-            self.wall_ms,
-            expired,
-            node_id=self.node_id.hex(),
-            name=self.address,
-            table=self.engine.registry_table,
-            write=self.write,
-            machines=self.engine.machines,
-            reached=self.engine.reached,
-            now=self.now,
-        )
-
-    def write(self, entries):
-        self.feed(io.ChangeTable(REGISTRY_FEATURE, entries))
-
     def status(self, name):
         return self.checks.status(name, self.wall_ms())
 
@@ -54,7 +34,3 @@ class CheckHost(RegistryHost, PlanHost):
     def _flush(self):
         self.save()
         self.world.at(self.world.now_s + FLUSH_S, partial(self.do, self._flush))
-
-    def _changed(self, entries):
-        if self.checks is not None:
-            self.scheduler.tracker.on_entries(entries)

@@ -1,5 +1,4 @@
-"""A simulated node with the real index of values, scheduler and planner. It stands in for
-node/apps/alerts/scheduling/driver.py and for the journal."""
+"""A simulated node with the real index of values, scheduler and planner. It stands in for the journal."""
 
 from functools import partial
 
@@ -7,7 +6,6 @@ from cluster.protocol import engine_io as io
 from eventbus import RecordExpired, RecordRetracted, RecordStored
 from node.admission import is_hidden
 from node.apps.alerts.plans.plan import read_plan
-from tests.node.apps.alerts.scheduling import add_scheduling
 from tests.sim import host
 from tests.sim.driven import DrivenHost
 from validator.series import name_of, rank_of
@@ -32,23 +30,13 @@ class PlanHost(DrivenHost):
             self._see(record)
         if not released:
             expired = [record for record in journal if record not in living and read_plan(record)]
-            self._add_scheduling(expired)
-            self.scheduler.next_tick.listen(partial(self._keep_in, 0.0))
-            self._keep_in(self.scheduler.wait_s(self.now()))
+            self.start_alerts(expired)
         self.bus.listen(self._on_events)
-
-    def _add_scheduling(self, expired):
-        add_scheduling(self, self.wall_ms, expired)
 
     def holds(self, plan):
         """Whether the message is there, and not withdrawn."""
         record = self.store.get(plan.id, self.wall_ms())
         return record is not None and not record.is_tombstone
-
-    def _drive(self, now):
-        if probe := self.scheduler.tick(self.engine.contacts(now), now):
-            self.feed(probe)
-        self._keep_in(self.scheduler.wait_s(now))
 
     def _sweep(self):
         expired = self.store.expire(self.wall_ms(), 10**6)

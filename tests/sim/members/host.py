@@ -1,5 +1,4 @@
-"""A simulated node with the real registry and monitor. It stands in for node/apps/alerts/members/driver.py
-and for the data directory."""
+"""A simulated node with the real registry and monitor. It stands in for the data directory."""
 
 from dataclasses import dataclass, replace
 
@@ -9,8 +8,8 @@ from cluster.protocol import engine_io as io
 from cluster.registry.machines import Enrolment
 from cluster.service import LEAVING
 from eventbus import RecordStored
-from node.apps.alerts.members.monitor import Monitor
-from tests.sim.driven import RegistryHost
+from tests.sim.driven import FaultTimer, RegistryHost
+from tests.sim.tasks import suspend
 from validator.series import name_of, rank_of
 
 TIMER_LATE_S_MAX = 0.01
@@ -39,11 +38,45 @@ class Box:
         return self.name
 
 
+class LateTimer(FaultTimer):
+    """Lengthens each sleep by a random time, and counts the ticks of its host's monitor."""
+
+    _extra_s = 0.0
+
+    def sleep(self, seconds):
+        if self._setting is None:  # Otherwise the task was woken while it was busy.
+            self._set(seconds + self._extra_s)
+        return suspend(self._park)
+
+    def _fire(self, setting):
+        if setting is self._setting:
+            self._host.ticks += 1
+            self._extra_s = self._world.rng.uniform(0, TIMER_LATE_S_MAX)
+        super()._fire(setting)
+
+
+class TracedCluster:
+    """The host as the monitor's `Cluster`. What the monitor feeds to the engine also goes into the trace."""
+
+    def __init__(self, host):
+        self._host = host
+
+    def __getattr__(self, name):
+        return getattr(self._host, name)
+
+    def feed(self, event):
+        self._host.world.note(f"{self._host} feeds {event}")
+        self._host.feed(event)
+
+
 class MemberHost(RegistryHost):
     """Attributes:
     goodbyes: the hosts that have said goodbye to this one.
     ticks, saves: how often the monitor has run, and the registry was written.
     """
+
+    examined_task = "monitor"
+    examined_timer_type = LateTimer
 
     def __init__(self, world, box, promises, saved):
         self.box, self.promises, self.released = box, promises, box.released
@@ -52,9 +85,12 @@ class MemberHost(RegistryHost):
         box.host = self
         super().__init__(world, box.machine, saved)
         self.table, self.machines = self.engine.registry_table, self.engine.machines
-        self.monitor = Monitor(self.table, self.machines, self.admission, self.ttl_ms)
         living = [record for record in box.disk.records if record.ends_at(self.ttl_ms) > self.wall_ms()]
         self.store.add_many(living, self.wall_ms())
+        self.watches_machines = not self.released
+        self.cluster = TracedCluster(self)
+        self.start_alerts()
+        self.monitor = self.alerts.monitor
         self.bus.listen(self._on_events)
 
     def _new_engine(self, config):
@@ -96,21 +132,10 @@ class MemberHost(RegistryHost):
             self.goodbyes.add(endpoint.peer_end.host)
         super().link_down(endpoint, reason)
 
-    def _changed(self, entries):
-        self._keep_in(0.0)
-
     def save(self):
         if not self.released:
             self.saves += 1
             self.box.disk = replace(self.box.disk, id=self.machines.own_id, entries=tuple(self.table))
-
-    def _drive(self, now):
-        self.ticks += 1
-        inputs = self.monitor.tick(self.engine.contacts(now), now, ready=self.engine.ready)
-        self._keep_in(self.monitor.wait_s + self.world.rng.uniform(0, TIMER_LATE_S_MAX))
-        for event in inputs:
-            self.world.note(f"{self} feeds {event}")
-            self.feed(event)
 
     def _on_events(self, events):
         for event in events:

@@ -1,8 +1,6 @@
 """Nodes that watch checks and each other, and what the phone's last word on each of them is."""
 
 from collections import Counter
-from functools import partial
-from math import inf
 
 from cluster.protocol import engine_io as io
 from node.admission import PostedRecord
@@ -25,39 +23,16 @@ class StoreWithDisk(MemoryStore):
 
 
 class HouseHost(NotifyHost):
-    """It also stands in for node/apps/alerts/members/driver.py."""
-
     store_type = StoreWithDisk
+    watches_machines = True
 
     def __init__(self, *arguments):
-        self.monitor = self._watch_s = None
         super().__init__(*arguments)
         self.monitor = self.alerts.monitor
-        self._watch_in(0.0)
-
-    def _changed(self, entries):
-        super()._changed(entries)
-        if self.monitor is not None:
-            self._watch_in(0.0)
 
     def resume(self, *, timer_first):
         super().resume(timer_first=timer_first)
-        self._watch_in(0.0)
-
-    def _watch_in(self, wait_s):
-        at_s = self.world.now_s + wait_s + 0.001
-        if wait_s != inf and (self._watch_s is None or at_s < self._watch_s):
-            self._watch_s = at_s
-            self.world.at(at_s, partial(self.do, partial(self._watch, at_s)))
-
-    def _watch(self, at_s):
-        if at_s != self._watch_s:
-            return
-        self._watch_s = None
-        now = self.now()
-        for event in self.monitor.tick(self.engine.contacts(now), now, ready=self.engine.ready):
-            self.feed(event)
-        self._watch_in(self.monitor.wait_s)
+        self.timers["monitor"].wake()
 
 
 class NoPromises(CheckPromises):

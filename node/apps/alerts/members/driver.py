@@ -1,44 +1,31 @@
-"""Drive the `Monitor`."""
-
-from collections.abc import Callable
-from functools import partial
-from pathlib import Path
-
-import trio
+"""The task that drives the `Monitor`."""
 
 from cluster.pacing import LogLimit
-from cluster.protocol.engine_io import Now
-from cluster.registry.machines import MEMBERS_MAX
-from cluster.saving import Saver
-from cluster.service import ClusterService
-from eventbus import Wakeup
+from cluster.registry.machines import MEMBERS_MAX, Machines
 from eventbus.log import Logger
 from node.apps.alerts.members.monitor import RETRY_S, Monitor
-from node.data.saved_registry import write_member_id
+from node.apps.alerts.runtime import Runtime
 
 _log = Logger("dayfly.node")
 
 
-async def run_monitor(
-    monitor: Monitor, cluster: ClusterService, data_dir: Path, clock: Callable[[], Now]
-) -> None:
+async def run_monitor(monitor: Monitor, machines: Machines, runtime: Runtime) -> None:
     """Run until cancelled. While all members are present, it sleeps."""
-    machines = cluster.registry.machines
-    wakeup = Wakeup()
+    cluster = runtime.cluster
+    timer = runtime.new_timer("monitor")
     limit = LogLimit()
-    saver = Saver(lambda why: _log.error("cannot save this machine's new id", error=why))
-    saved_id = machines.own_id
-    cluster.registry.listeners.append(lambda _: wakeup.notify())
+    id = saved_id = machines.own_id
+    runtime.listen_to_registry(lambda _: timer.wake(), "alerts")
     while True:
-        with trio.move_on_after(min(monitor.wait_s, RETRY_S) if saver.error else monitor.wait_s):
-            await wakeup.take()
+        # The ids differ if the last attempt to save a new one has failed.
+        await timer.sleep(monitor.wait_s if id == saved_id else min(monitor.wait_s, RETRY_S))
         if cluster.is_leaving:  # the links end because this node stops
             return
         id = machines.own_id
-        if id != saved_id and await saver.write(partial(write_member_id, data_dir, id)):
+        if id != saved_id and await runtime.save_member_id(id):
             saved_id = id
             _log.warning("another machine runs with a copy of this data directory; this one is a new member")
-        now = clock()
+        now = runtime.now()
         for event in monitor.tick(cluster.contacts(now), now, ready=cluster.ready):
             cluster.feed(event)
         for text in monitor.stored:

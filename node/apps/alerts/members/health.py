@@ -34,7 +34,7 @@ CLOCK: Final = "clock"
 CANNOT_WRITE: Final = "cannot write to disk"
 
 # If one of these parts has missed an event, an alarm may not ring.
-_PARTS_FOR_ALARMS: Final = ("core", "gossip", "registry", "alerts")
+_PARTS_FOR_ALARMS: Final = ("core", "gossip", "alerts")
 
 _TEXT_CHARS_MAX: Final = 240
 # The entry of a node that is neither a member nor reached is deleted at this age. If the node still runs, it

@@ -1,13 +1,13 @@
-"""The trio driver of `Forwarder`."""
+"""The task that drives the `Forwarder`, and the requests of a real node."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from functools import partial
 
 import trio
 
 from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import Now
-from cluster.service import ClusterService
-from eventbus import Event, EventBus, RecordStored, Wakeup
+from eventbus import Event, EventBus, RecordStored
 from eventbus.log import Logger
 from node.apps.alerts.notify.context import ClusterState, NodeContext
 from node.apps.alerts.notify.forwarder import Forwarder
@@ -16,6 +16,7 @@ from node.apps.alerts.notify.message import Message, stand_ins
 from node.apps.alerts.notify.reasons import Reason
 from node.apps.alerts.notify.rule import Rule
 from node.apps.alerts.notify.sender import RuleSender
+from node.apps.alerts.runtime import Runtime
 from node.delivery.failure import Failure
 
 _log = Logger("dayfly.node")
@@ -46,64 +47,61 @@ async def finish(forwarder: Forwarder) -> None:
             await trio.sleep(0.02)
 
 
-async def run_forwarder(
-    forwarder: Forwarder, cluster: ClusterService, bus: EventBus, clock: Callable[[], Now]
-) -> None:
+async def run_forwarder(forwarder: Forwarder, bus: EventBus, runtime: Runtime) -> None:
     """Run until cancelled. Without rules it sleeps."""
-    wakeup = Wakeup()
+    cluster = runtime.cluster
+    timer = runtime.new_timer("forwarder")
     log = _ForwardingLog()
 
     def on_events(events: Sequence[Event]) -> None:
         if forwarder.senders and any(
             type(event) is not RecordStored or forwarder.is_news(event.record) for event in events
         ):
-            wakeup.notify()
+            timer.wake()
 
     def follow(_: object = None) -> None:
-        forwarder.follow(has_key=bool(cluster.security.accepted))
-        wakeup.notify()
+        forwarder.follow(has_key=runtime.has_key())
+        if forwarder.senders:
+            timer.wake()
 
     async def carry_out(sender: RuleSender, job: Job) -> None:
         rule = sender.rule
         if job.needs_save and not forwarder.context.store.trouble:
-            with trio.move_on_after(SAVE_S):
-                await cluster.registry.wait_until_saved()
-        failure = await _send(forwarder.context, rule, job.message, job.connect_s, clock().wall_ms)
+            await runtime.save_registry(SAVE_S)
+        failure = await runtime.send(rule, job)
         # A program would take the name alone for the record, so a webhook's record goes on waiting.
         if failure is not None and failure.final and not rule.is_webhook:
-            log.text_refused(rule, job.message, failure, clock())
+            log.text_refused(rule, job.message, failure, runtime.now())
             for message in stand_ins(job.message):
-                failure = await _send(forwarder.context, rule, message, job.connect_s, clock().wall_ms)
+                failure = await runtime.send(rule, job._replace(message=message))
                 if failure is None or not failure.final:
                     break
         if failure is not None:
-            log.failed(rule, failure, clock())
-        sender.done(job, failure, clock())
-        wakeup.notify()
+            log.failed(rule, failure, runtime.now())
+        sender.done(job, failure, runtime.now())
+        timer.wake()
 
     bus.listen(on_events, "alerts")
-    cluster.registry.listeners.append(follow)
+    runtime.listen_to_registry(follow, "alerts")
     follow()
-    async with trio.open_nursery() as nursery:
-        while True:
-            with trio.move_on_after(forwarder.wait_s(clock())):
-                await wakeup.take()
-            if cluster.is_leaving:  # the links end because this node stops
-                return
-            if not forwarder.senders:
-                continue
-            now = clock()
-            is_roaming = cluster.registry.machines.is_roaming
-            state = ClusterState(cluster.contacts(now), cluster.reached(), cluster.ready, is_roaming)
-            jobs, probe = forwarder.tick(state, now)
-            for sender, job in jobs:
-                nursery.start_soon(carry_out, sender, job)
-            if probe:
-                cluster.feed(probe)
-            log.after_tick(forwarder.senders, now)
+    while True:
+        await timer.sleep(forwarder.wait_s(runtime.now()))
+        if cluster.is_leaving:  # the links end because this node stops
+            return
+        if not forwarder.senders:
+            continue
+        now = runtime.now()
+        is_roaming = forwarder.context.machines.is_roaming
+        state = ClusterState(cluster.contacts(now), cluster.reached(), cluster.ready, is_roaming)
+        jobs, probe = forwarder.tick(state, now)
+        for sender, job in jobs:
+            runtime.start_soon(partial(carry_out, sender, job))
+        if probe:
+            cluster.feed(probe)
+        log.after_tick(forwarder.senders, now)
 
 
-async def _send(
+async def send(
     context: NodeContext, rule: Rule, message: Message, connect_s: float, wall_ms: int
 ) -> Failure | None:
     """Make one request, and return its failure, if any.

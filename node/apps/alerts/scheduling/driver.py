@@ -1,26 +1,20 @@
-"""The trio driver of `Scheduler`."""
+"""The task that drives the `Scheduler`."""
 
-from collections.abc import Callable
-
-import trio
-
-from cluster.protocol.engine_io import Now
-from cluster.service import ClusterService
-from eventbus import Wakeup
 from eventbus.log import Logger
+from node.apps.alerts.runtime import Runtime
 from node.apps.alerts.scheduling.scheduler import Scheduler
 
 _log = Logger("dayfly.node")
 
 
-async def run_scheduler(scheduler: Scheduler, cluster: ClusterService, clock: Callable[[], Now]) -> None:
+async def run_scheduler(scheduler: Scheduler, runtime: Runtime) -> None:
     """Run until cancelled. Without plans it sleeps."""
-    wakeup = Wakeup()
-    scheduler.next_tick.listen(wakeup.notify)
+    cluster = runtime.cluster
+    timer = runtime.new_timer("scheduler")
+    scheduler.next_tick.listen(timer.wake)
     while True:
-        with trio.move_on_after(scheduler.wait_s(clock())):
-            await wakeup.take()
-        now = clock()
+        await timer.sleep(scheduler.wait_s(runtime.now()))
+        now = runtime.now()
         missed_before = scheduler.totals["missed"]
         probe = scheduler.tick(cluster.contacts(now), now)
         if probe is not None:

@@ -13,6 +13,7 @@ def add_scheduling(host, wall_ms, expired=(), **environment):
         "name": "",
         "table": RegistryTable(),
         "write": lambda entries: None,
+        "listen_to_registry": lambda listener, part: None,
         "machines": None,
         "reached": tuple,
         "now": lambda: Now(0.0, wall_ms()),

@@ -22,7 +22,7 @@ def test_the_first_format_opens_before_what_is_left_over():
 def test_only_a_file_of_an_accepted_cluster_key_is_restored(tmp_path, accepted, count):
     (tmp_path / SPARE_NAME).write_bytes((DATA / "spare-v1.txt").read_bytes())
     entries, receipts = [], []
-    registry = SimpleNamespace(listeners=[], write=entries.extend)
+    registry = SimpleNamespace(listen=lambda listener, part: None, write=entries.extend)
     cluster = SimpleNamespace(registry=registry, security=SimpleNamespace(accepted=accepted))
     admission = SimpleNamespace(store_own=lambda *draft, **options: receipts.append(draft))
     SpareFile(tmp_path, cluster, None, None).restore(admission, 10)
