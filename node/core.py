@@ -345,7 +345,14 @@ class Core(StoreReplica):
 
     def is_shared(self, record: Record) -> bool:
         """Return whether another record may have this one's name. Unlike `newest`, it reads no disk."""
-        return any(application.is_shared(record) for application in self._applications)
+        for application in self._applications:
+            try:
+                if application.is_shared(record):
+                    return True
+            except Exception as error:
+                self.bus.guard.note_failure(application.part, error)
+                return True  # The caller then asks `newest`, which is slower but always right.
+        return False
 
     def tombstone(self, id: str) -> Record | None:
         """Return the tombstone of this id. The id is free again when it expires."""

@@ -97,10 +97,14 @@ def test_an_application_that_cannot_answer_fails_neither_a_post_nor_a_link(node)
         def has_content(self, digest):
             raise KeyError
 
+        def is_shared(self, record):
+            raise KeyError
+
     node.add(Broken())
     assert node.take_warnings(post(node, 1)) == {}
     assert not node.has(bytes(32))
-    assert node.bus.guard.failures == {"broken": 2}
+    assert node.is_shared(make("a"))
+    assert node.bus.guard.failures == {"broken": 3}
 
 
 # --- one clock ------------------------------------------------------------------------------------------

@@ -31,3 +31,4 @@ def in_values():
 
 def in_hooks_of_values():
     Values.newest = Values.newest_ms = _fail
+    Values.is_shared = lambda values, record: True  # Otherwise a listing would not call `newest`.
