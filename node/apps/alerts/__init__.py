@@ -1,6 +1,6 @@
 """Alerts: messages for later, checks, watched machines, and forwarding to destinations.
 
-`alerts.py` joins the rules, which do no I/O, and `application.py` drives them in a real node. Each of
+`alerts.py` builds and runs the rules, and `application.py` gives them a real node's I/O. Each of
 `plans`, `checks`, `members` and `notify` imports only those before it. `scheduling` joins plans and checks
 with values, and `status` sums everything up.
 
