@@ -1,7 +1,5 @@
 """An exception in one part of real nodes: posts and alarms go on, and the part is named."""
 
-from http.client import IncompleteRead
-
 import pytest
 
 from dayfly import Client
@@ -55,8 +53,7 @@ def test_a_request_that_needs_a_failed_hook_fails_and_others_go_on():
         pi.post("plain")
         assert pi.ask("GET", "/v1/records?newest=1").status == 500
         assert b'dayfly_part_failures_total{part="values"} 1' in pi.ask("GET", "/metrics").body
-        with pytest.raises((IncompleteRead, ConnectionError)):  # The status line of a stream is already sent.
-            pi.ask("GET", "/v1/records?newest=1", accept="application/x-ndjson")
+        assert pi.ask("GET", "/v1/records?newest=1", accept="application/x-ndjson").status == 500
         assert pi.ask("PUT", "/v1/series/home/heat", "22").status == 500
         assert pi.ask("PUT", "/v1/series/jobs/a?in=10s&back=back", "late").status == 500
         assert [record["raw"] for record in pi.listing()] == ["plain"]
