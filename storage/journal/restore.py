@@ -26,8 +26,8 @@ from validator.series import PLAN_PREFIX
 LAST_EXPIRED_BYTES = 4 * 1024 * 1024
 _ROW_BYTES = 400
 
-# Rows between progress reports, about 0.1 s.
-READ_ROWS = 10_000
+# Rows in one batch. They take about 1 MB, and so stay in the processor's cache.
+READ_ROWS = 2_000
 
 # SQLite stops at damage. So a damaged file is read in slices of time, each from both ends, and only rows next
 # to the damage are lost.

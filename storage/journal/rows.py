@@ -85,6 +85,27 @@ class Rows:
             self._cache[stubs[0].key] = records[0]
         return records
 
+    def scan(self, keys: Sequence[bytes], bytes_max: int | None) -> list[Record]:
+        """Return the records of the first keys, as far as their rows are intact and follow each other.
+
+        This takes half the time of `load` (measured), to which it leaves all other rows and all failures.
+        """
+        records: list[Record] = []
+        if self._unreadable:
+            return records
+        bytes_left, end_s = (
+            (math.inf, math.inf) if bytes_max is None else (bytes_max, perf_counter() + SLICE_S)
+        )
+        with suppress(sqlite3.Error), self._file_lock, closing(self._file.records(keys[0])) as rows:
+            for key, record in zip(keys, rows, strict=False):
+                if record is None or record.key != key:
+                    break
+                records.append(record)
+                bytes_left -= len(record.raw) + len(record.label)
+                if bytes_left <= 0 or perf_counter() > end_s:
+                    break
+        return records
+
     def forget(self, key: bytes) -> None:
         """Drop all that is kept of a record."""
         self._cache.pop(key, None)

@@ -13,13 +13,13 @@ and those of files, are deleted by key.
 Beyond `StoreLimits.memory_bytes`, the earliest arrivals are evicted, and `Rows` reads them back. Invariants:
 
 1. Only a durable record is evicted, and the row of a live record is deleted only after its stub.
-2. What alarms, retractions and files depend on is pinned (`_must_stay`), so they need no readable disk.
+2. What alarms, retractions and files depend on is pinned (see `Tables`), so they need no readable disk.
 3. A record with a damaged row leaves the store. Anti-entropy then fetches it like any missing record.
 """
 
 import heapq
 import time
-from collections.abc import Generator, Mapping
+from collections.abc import Generator, Mapping, Sequence
 from contextlib import contextmanager
 
 from storage.base import IdTaken, StoreFull, StoreLimits, StoreUnreadable
@@ -27,16 +27,15 @@ from storage.data_dir import DataDir
 from storage.durability import Durability, JournalReport
 from storage.journal.file import Ending, JournalFile, row_key
 from storage.journal.grace import CLEAN_AFTER_S, Grace
-from storage.journal.restore import OnProgress, Restorer
+from storage.journal.restore import READ_ROWS, OnProgress, Restorer
 from storage.journal.rows import Rows
 from storage.journal.writer import JournalWriter
 from storage.memory.store import MemoryStore
 from storage.memory.stubs import Stub
-from storage.memory.tables import Entry
+from storage.memory.tables import RECORD_OVERHEAD_BYTES, Entry
 from validator import Record, key_bound
 from validator.manifest import FILE_TYPE
-from validator.record import RESERVED_PREFIXES
-from validator.series import PLAN_PREFIX, START_PREFIX, is_notice, is_planned
+from validator.series import PLAN_PREFIX, START_PREFIX
 
 # Rows whose grace is over that one `expire` hands to the writer (about 15 ms).
 RELEASE_ROWS_MAX = 10_000
@@ -83,6 +82,7 @@ class JournalStore(MemoryStore):
         progress: OnProgress = lambda done, total: None,
     ) -> None:
         self._directory = directory
+        self._progress = progress
         self._writer: JournalWriter | None = None  # no writer while the journal is read
         self._replaced: list[bytes] = []  # row keys
         self._lost: list[Stub] = []  # removed unread, but not yet returned by `take_lost`
@@ -98,13 +98,14 @@ class JournalStore(MemoryStore):
         self._clean_at_s = time.monotonic() + CLEAN_AFTER_S
         try:
             super().__init__(ttl_ms, limits)
-            restorer = Restorer(directory, self, ttl_ms, wall_ms, progress, self._clear)
+            restorer = Restorer(directory, self, ttl_ms, wall_ms, self._on_progress, self._clear)
             with self.restoring():
                 file = restorer.open()  # about ten seconds for a million records
         except BaseException:  # also after Ctrl-C
             self._reading.close()
             directory.release()
             raise
+        self._tables.evicts_at_once = False
         self.report: JournalReport = restorer.report
         # These rows are not in the store, but a tombstone must erase their texts all the same.
         self._unloaded = {plan.id: row_key(plan) for plan in self.report.expired_plans if plan.raw}
@@ -162,7 +163,7 @@ class JournalStore(MemoryStore):
             return 0
         durable_seq = self._tables.seq if self._writer is None else self._writer.durable_seq
         bytes_left = self._recent_bytes_max - self._recent_bytes_max // SLACK_PARTS
-        return self._tables.evict(durable_seq, bytes_left, _must_stay)
+        return self._tables.evict(durable_seq, bytes_left)
 
     def take_lost(self) -> list[Stub]:
         """Return, only once, the records that were removed without being read."""
@@ -189,6 +190,12 @@ class JournalStore(MemoryStore):
         self._directory.release()
         if lost:
             raise OSError(f"{lost} records could not be saved: {self.writer.trouble}")
+
+    def _on_progress(self, done: int, total: int) -> None:
+        """Make a start faster: evict rows at once as long as the later ones will fill the memory anyway."""
+        will_fill = (total - done - READ_ROWS) * RECORD_OVERHEAD_BYTES > self._recent_bytes_max
+        self._tables.evicts_at_once = will_fill and not self._tables.recent_bytes
+        self._progress(done, total)
 
     def _remove_ended(self, expired: list[Record], wall_ms: int) -> None:
         """Delete by key what cannot wait for the deletion by range.
@@ -228,6 +235,12 @@ class JournalStore(MemoryStore):
                 if record is None and isinstance(entry, Stub) and self.has(entry.digest):
                     self._drop_damaged(entry)
         return records
+
+    def _load_page(self, keys: list[bytes], bytes_max: int | None) -> Sequence[Record | None]:
+        is_evicted = isinstance(self._tables.by_digest(keys[0][8:]), Stub)
+        if is_evicted and (records := self.rows.scan(keys, bytes_max)):
+            return records
+        return super()._load_page(keys, bytes_max)
 
     def _drop_damaged(self, stub: Stub) -> None:
         self._remove_unread(stub)
@@ -299,13 +312,6 @@ class JournalStore(MemoryStore):
         count = 2 * len(run)
         while (count > 0 or self._is_restoring) and (evicted := self.evict()):
             count -= evicted
-
-
-def _must_stay(record: Record) -> bool:
-    """Return whether this is a tombstone, a reserved record, a file, a notice or the message of a plan."""
-    if not record.raw or record.id.startswith(RESERVED_PREFIXES):
-        return True
-    return bool(record.label) and (FILE_TYPE in record.label or is_notice(record) or is_planned(record))
 
 
 def _own_may_wait(record: Record) -> bool:

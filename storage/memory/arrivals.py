@@ -6,7 +6,7 @@ bound of its time stamps, so that a reader of recent records can skip it.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from operator import attrgetter
 
 from storage.sums import TIME_BYTES
@@ -16,6 +16,15 @@ from validator import Record
 SEGMENT_RECORDS_MAX = 170
 
 _KEY = attrgetter("key")
+_CUT_MS = attrgetter("cut_ms")
+
+
+def newest_ms(records: Collection[Record]) -> int:
+    """Return the latest time stamp of one or more records."""
+    if any(map(_CUT_MS, records)):
+        return max(record.time_stamp for record in records)
+    # Without short TTLs, keys sort by time stamp, and they compare faster.
+    return int.from_bytes(max(map(_KEY, records))[:TIME_BYTES], "big")
 
 
 class ArrivalLog:
@@ -27,7 +36,6 @@ class ArrivalLog:
         # so that an insertion need not update them.
         self._newest_ms: list[int] = []
         self._peak_ms: list[int] = []
-        self.has_short_ttls = False  # to be set before the first record with `cut_ms` is added
 
     def extend(self, records: Mapping[int, Record]) -> None:
         """Append records, whose sequence numbers must ascend."""
@@ -101,13 +109,8 @@ class ArrivalLog:
         return i == len(self._newest_ms) or self._newest_ms[i] >= floor_ms
 
     def _seal(self, segment: dict[int, Record]) -> None:
-        records = segment.values()
-        if self.has_short_ttls:
-            newest_ms = max(record.time_stamp for record in records)
-        else:  # keys sort by time stamp then, and compare faster
-            newest_ms = int.from_bytes(max(map(_KEY, records))[:TIME_BYTES], "big")
-        self._newest_ms.append(newest_ms)
-        self._peak_ms.append(max([newest_ms, *self._peak_ms[-1:]]))
+        self._newest_ms.append(newest_ms(segment.values()))
+        self._peak_ms.append(max([self._newest_ms[-1], *self._peak_ms[-1:]]))
 
     def _delete(self, i: int) -> None:
         del self._segments[i], self._firsts[i]

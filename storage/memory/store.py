@@ -92,7 +92,7 @@ class MemoryStore:
         for record in records:
             id, size_bytes, loser = record.id, record.size_bytes, None
             ids = shards[(hash(id) >> 24) % SHARDS]  # as `ids_like` does, but faster
-            may_be_taken = id in ids or (stubs.count and stubs.ids.find(hash(id)))
+            may_be_taken = id in ids or (stubs.count and stubs.ids.may_have(hash(id)))
             if may_be_taken or len(run) >= records_left or run_bytes + size_bytes > bytes_left:
                 self._insert(run, run_bytes)  # `record` may have the same id as one of them
                 run, run_bytes = {}, 0
@@ -185,11 +185,10 @@ class MemoryStore:
     def page(self, after: bytes, wall_ms: int, count_max: int, bytes_max: int | None = None) -> list[Record]:
         after = max(after, self._living_from(wall_ms))
         found: list[Record] = []
-        # A further round is needed only to make up for damaged rows.
         while keys := self._tables.keys.after(after, count_max - len(found)):
-            records = self._load(self._within(self._tables.by_keys(keys), bytes_max), bytes_max is not None)
+            records = self._load_page(keys, bytes_max)
             found += filter(None, records)
-            if found and bytes_max is not None:
+            if len(found) == count_max or (found and bytes_max is not None):
                 break
             after = keys[len(records) - 1]
         return found
@@ -266,6 +265,10 @@ class MemoryStore:
         A slice may cover only the first entries, but covers at least one. Raises StoreUnreadable.
         """
         return cast("list[Record | None]", entries)
+
+    def _load_page(self, keys: list[bytes], bytes_max: int | None) -> Sequence[Record | None]:
+        """Load the records of one or more of the first of these consecutive keys."""
+        return self._load(self._within(self._tables.by_keys(keys), bytes_max), bytes_max is not None)
 
     def _load_one(self, entry: Entry) -> Record | None:
         return entry if isinstance(entry, Record) else self._load([entry], False)[0]

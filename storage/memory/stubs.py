@@ -4,17 +4,18 @@ A stub has all that is needed to find the record's row, and to remove the record
 expiry and the comparison with peers work even if the disk does not.
 
 A Python object for each record would take more memory than its fields. So stubs are packed into byte arrays,
-and a `Stub` is made only when one is used. With the two hash indexes, that takes about 95 bytes for a record.
+and a `Stub` is made only when one is used. With the two hash indexes, that takes about 100 bytes for a record.
 """
 
 import struct
 from array import array
-from bisect import bisect_left, bisect_right, insort
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
+from storage.memory.arrivals import newest_ms
 from storage.memory.by_topic import topic_code
 from storage.sums import TIME_BYTES
 from validator import ExtendedRecord, Record
@@ -24,15 +25,12 @@ from validator.series import has_series
 SEGMENT_STUBS_MAX = 256
 
 # A bucket of a `HashIndex` has so many entries when the store is full.
-BUCKET_ENTRIES = 512
+BUCKET_ENTRIES = 256
 
-# Bounds the overhead at 12 MB if a store has a huge limit. Buckets grow longer from 33 million records on.
+# Bounds the overhead at 12 MB if a store has a huge limit. Buckets grow longer from 17 million records on.
 BUCKETS_MAX = 65_535
 
-# An entry of a `HashIndex` is 20 bits of the hash, then the sequence number. At 40,000 records a second, its
-# 44 bits last for 13 years without a restart.
-_SEQ_BITS = 44
-_SEQ_MASK = 2**_SEQ_BITS - 1
+# The most bits that always make a valid character.
 _TAG_MASK = 2**20 - 1
 
 # The fields of `Stub` after `seq`.
@@ -65,36 +63,44 @@ class Stub(msgspec.Struct, frozen=True, gc=False):
 
 
 class HashIndex:
-    """Sequence numbers by hash, in 8 bytes each. About one search in 2,000 also finds a wrong number.
+    """Sequence numbers by hash, in 12 bytes each. About one search in 4,000 also finds a wrong number.
 
-    Each bucket is a sorted array. Their number follows from the store's limit, so nothing is ever rehashed.
+    A bucket is an array of ascending numbers, and a string with one character for each: its tag, which is 20
+    bits of the hash. Unlike an array, a string is searched without making an object of each item. The number
+    of buckets follows from the store's limit, so nothing is ever rehashed.
     """
 
     def __init__(self, entries_max: int) -> None:
         # The count is odd, so that the bucket of a hash says nothing about its low bits, which are the tag.
         self._count = min(entries_max // BUCKET_ENTRIES, BUCKETS_MAX) | 1
-        self._buckets: defaultdict[int, array[int]] = defaultdict(lambda: array("Q"))
+        self._tags = [""] * self._count
+        self._seqs: defaultdict[int, array[int]] = defaultdict(lambda: array("Q"))
 
     def extend(self, hashes: Iterable[int], seqs: Iterable[int]) -> None:
-        buckets, count = self._buckets, self._count
         for hashed, seq in zip(hashes, seqs, strict=True):
-            insort(buckets[hashed % count], (hashed & _TAG_MASK) << _SEQ_BITS | seq)
+            bucket = hashed % self._count
+            self._tags[bucket] += chr(hashed & _TAG_MASK)
+            self._seqs[bucket].append(seq)
 
     def remove(self, hashed: int, seq: int) -> None:
         """Remove an entry, which must be present."""
-        bucket = self._buckets[hashed % self._count]
-        del bucket[bisect_left(bucket, (hashed & _TAG_MASK) << _SEQ_BITS | seq)]
-        if not bucket:
-            del self._buckets[hashed % self._count]
+        bucket = hashed % self._count
+        tags, seqs = self._tags[bucket], self._seqs[bucket]
+        at = bisect_left(seqs, seq)
+        self._tags[bucket] = tags[:at] + tags[at + 1 :]
+        del seqs[at]
+        if not seqs:
+            del self._seqs[bucket]
+
+    def may_have(self, hashed: int) -> bool:
+        return chr(hashed & _TAG_MASK) in self._tags[hashed % self._count]
 
     def find(self, hashed: int) -> list[int]:
-        bucket = self._buckets.get(hashed % self._count, ())
-        tag = hashed & _TAG_MASK
-        at = bisect_left(bucket, tag << _SEQ_BITS)
+        bucket, tag = hashed % self._count, chr(hashed & _TAG_MASK)
         seqs: list[int] = []
-        while at < len(bucket) and bucket[at] >> _SEQ_BITS == tag:
-            seqs.append(bucket[at] & _SEQ_MASK)
-            at += 1
+        at = -1
+        while (at := self._tags[bucket].find(tag, at + 1)) >= 0:
+            seqs.append(self._seqs[bucket][at])
         return seqs
 
 
@@ -141,7 +147,7 @@ class StubTable:
         # Unlike `+=`, `+` allocates no spare room.
         segment.seqs = segment.seqs + array("Q", records)
         segment.packed = segment.packed + b"".join(packed)
-        segment.newest_ms = max(segment.newest_ms, *[record.time_stamp for record in records.values()])
+        segment.newest_ms = max(segment.newest_ms, newest_ms(records.values()))
         segment.peak_ms = max(segment.peak_ms, segment.newest_ms)
         self.ids.extend([hash(record.id) for record in records.values()], records)
         self._digests.extend([hash(record.key[TIME_BYTES:]) for record in records.values()], records)

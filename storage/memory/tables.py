@@ -1,4 +1,4 @@
-"""The tables of a store: its records by key, digest, id, arrival, topic and kind. They hold no rules.
+"""The tables of a store: its records by key, digest, id, arrival, topic and kind.
 
 A store with a journal evicts records in their order of arrival. So a record is in one of three states:
 
@@ -10,9 +10,9 @@ The indexes by key, topic and kind, and the counts, cover all three. The garbage
 tables, so its pauses stay short at millions of records.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from heapq import merge
-from itertools import chain, groupby, takewhile
+from itertools import chain, groupby, islice, takewhile
 from typing import get_args
 
 from storage.base import Kind
@@ -23,7 +23,8 @@ from storage.memory.by_topic import SeqList, TopicIndex, topic_code
 from storage.memory.stubs import SEGMENT_STUBS_MAX, Stub, StubTable
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE
-from validator.series import has_series
+from validator.record import RESERVED_PREFIXES
+from validator.series import has_series, is_notice, is_planned
 
 # What a recent record takes besides its id, text and label: its objects, signature and entries (measured).
 RECORD_OVERHEAD_BYTES = 500
@@ -47,6 +48,7 @@ class Tables:
         seq: the latest sequence number.
         size_bytes: the sum of `size_bytes` over all records.
         recent_bytes: the sum of `memory_of` over the recent records.
+        evicts_at_once: new records skip the state "recent". Set it only while no record is in that state.
     """
 
     def __init__(self, records_max: int) -> None:
@@ -55,6 +57,7 @@ class Tables:
         self.stubs = StubTable(records_max)
         self.seq = self.evicted_seq = 0
         self.size_bytes = self.recent_bytes = 0
+        self.evicts_at_once = False
         self.tombstones = self.extended = 0
         self._by_digest = DigestTable()
         self._log = ArrivalLog()
@@ -151,55 +154,69 @@ class Tables:
 
     def extend(self, run: Mapping[int, Record], run_bytes: int) -> None:
         """Add records under the next sequence numbers. The caller has entered them into `ids`."""
-        self._by_digest.add(*run.values())
+        self._index(run, run_bytes)
+        if self.evicts_at_once:
+            for shard in self.ids:
+                shard.clear()
+            rest = iter(run.items())
+            while some := dict(islice(rest, SEGMENT_STUBS_MAX)):
+                self._add_stubs(some)
+        else:
+            self._by_digest.add(*run.values())
+            self._log.extend(run)
+            self.recent_bytes += sum(map(memory_of, run.values()))
+
+    def _index(self, run: Mapping[int, Record], run_bytes: int) -> None:
         keys: list[bytes] = []
         has_topics = False
         for seq, record in run.items():
             keys.append(record.key)
-            self.recent_bytes += memory_of(record)
             if "/" in record.id:
                 has_topics = True
             if type(record) is ExtendedRecord:
                 self.extended += 1
                 if record.is_tombstone:
                     self.tombstones += 1
-                self._log.has_short_ttls |= record.cut_ms > 0
                 for kind in _kinds(record):
                     self._by_kind[kind].append(seq)
         if has_topics:
             self._by_topic.extend(run)
         self.keys.extend(keys)
-        self._log.extend(run)
         self.size_bytes += run_bytes
         self.seq += len(run)
 
-    def evict(self, seq_max: int, bytes_left: int, must_stay: Callable[[Record], bool]) -> int:
+    def evict(self, seq_max: int, bytes_left: int) -> int:
         """Replace a few of the oldest recent records by stubs, and return how many.
 
         Args:
             seq_max: no later record is evicted.
             bytes_left: stop when `recent_bytes` has fallen to this.
-            must_stay: whether to pin a record. It must pin files and tombstones, as stubs lack those kinds.
         """
         records: dict[int, Record] = {}
-        pinned = set[int]()
         for seq, record in self._log.after(0):
             if seq > seq_max or self.recent_bytes <= bytes_left or len(records) == SEGMENT_STUBS_MAX:
                 break
             records[seq] = record
             self.recent_bytes -= memory_of(record)
             del self.ids_like(record.id)[record.id]
-            if must_stay(record):
-                pinned.add(seq)
-                self._pinned.append(seq)
-            else:
-                self._by_digest.remove(record)
+            self._by_digest.remove(record)
         if records:
-            self.evicted_seq = next(reversed(records))
+            self._add_stubs(records)
             self._log.remove_until(self.evicted_seq)
-            self.stubs.extend(records, pinned)
-            self.keys.packs_keys = True  # The keys are no longer shared with the records.
         return len(records)
+
+    def _add_stubs(self, records: dict[int, Record]) -> None:
+        pinned = [
+            seq
+            for seq, record in records.items()
+            if (type(record) is ExtendedRecord or record.id[:1] == ".") and _must_stay(record)
+        ]
+        for seq in pinned:
+            self._pinned.append(seq)
+            self._by_digest.add(records[seq])
+        self.stubs.extend(records, set(pinned))
+        self.evicted_seq = next(reversed(records))
+        self.keys.packs_keys = True  # The keys are no longer shared with the records.
 
     def remove(self, entry: Entry) -> None:
         """Remove a record, which must be present. An evicted one may be given as its stub or as itself."""
@@ -235,6 +252,13 @@ class Tables:
             self._pinned.remove(stub.seq)
             self._by_digest.remove(record)
         return stub.seq
+
+
+def _must_stay(record: Record) -> bool:
+    """Return whether it is a tombstone, a reserved record, a file, a notice or a plan's message."""
+    if record.is_tombstone or record.id.startswith(RESERVED_PREFIXES):
+        return True
+    return FILE_TYPE in record.label or is_notice(record) or is_planned(record)
 
 
 def _kinds(record: Record) -> tuple[Kind, ...]:
