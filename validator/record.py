@@ -24,6 +24,7 @@ RESERVED_PREFIXES = (".media/", ".later/")
 
 # The key uses SHA-256 because MD5 has known collisions (see tests/vectors.py).
 _HEADER = struct.Struct(">QIII")
+_LENGTHS = struct.Struct(">III")  # `_HEADER` after its time
 _TIME = struct.Struct(">Q")
 
 
@@ -131,8 +132,8 @@ def plain_record(key: bytes, id: bytes, raw: bytes, signature: bytes) -> Record 
     This takes three quarters of the time of `Record.of`, which would encode the texts again (measured).
     Raises ValueError for texts that are not UTF-8.
     """
-    header = _HEADER.pack(int.from_bytes(key[:8], "big"), len(id), len(raw), len(signature))
-    if sha256(b"".join((header, id, raw, signature))).digest() != key[8:]:
+    lengths = _LENGTHS.pack(len(id), len(raw), len(signature))
+    if sha256(b"".join((key[:8], lengths, id, raw, signature))).digest() != key[8:]:
         return None
     return Record(id.decode(), raw.decode(), signature.decode(), key)
 

@@ -24,13 +24,13 @@ import os
 import shutil
 import sqlite3
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from itertools import accumulate, islice, starmap
+from itertools import accumulate, islice
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote
 
 from storage import system
-from storage.data_dir import StoreUnusable, create_private, partial_of, remove_partial
+from storage.data_dir import LOG_SUFFIX, StoreUnusable, create_private, partial_of, remove_partial
 from storage.journal.places import assign, place_of
 from storage.memory.tables import Entry
 from validator import ExtendedRecord, Record
@@ -65,6 +65,9 @@ _PAGE_BYTES = 8192
 
 # Checkpoint the WAL at 4 MiB. SQLite's default of 1,000 pages is no faster (measured).
 _LOG_PAGES = 500
+
+# SQLite's own checkpoints never wait for a reader, so a long listing could let the WAL grow without end.
+LOG_BYTES_MAX = 16 * 1024 * 1024
 
 # Larger transactions save no time per record (measured).
 TRANSACTION_RECORDS_MAX = 1_000
@@ -157,7 +160,8 @@ class JournalFile:
         # Otherwise SQLite keeps the file open. If a new journal then replaces this one, SQLite could delete
         # the write-ahead log of the new one.
         with contextlib.closing(cursor):
-            yield from starmap(self._verified, cursor)
+            for row in cursor:
+                yield self._verified(row)
 
     def lookup(self, keys: Iterable[bytes]) -> Generator[Record | None]:
         """Yield the record for each row key, or None if its row is missing or damaged.
@@ -174,7 +178,7 @@ class JournalFile:
                 for key, row in zip(some, cursor, strict=False):
                     if row[0] is not None and row[0] != key:
                         raise JournalDamaged("the saved records are not in the right order")
-                    yield self._verified(*row)
+                    yield self._verified(row)
 
     def places(self, keys: Sequence[bytes]) -> list[int | None]:
         """Return the saved place for each of these ascending row keys, or None."""
@@ -201,14 +205,14 @@ class JournalFile:
         query = "SELECT * FROM record WHERE length(raw) <= ? AND instr(label, ?)"
         cursor = self._connection.execute(query, (4 * MANIFEST_CHARS_MAX, FILE_TYPE.encode()))
         with contextlib.closing(cursor):
-            yield from (record for record in starmap(self._verified, cursor) if record is not None)
+            yield from (record for record in map(self._verified, cursor) if record is not None)
 
     def records_under(self, prefix: str, end: bytes) -> Generator[Record]:
         """Yield the undamaged records with this ASCII prefix of the id, and a row key below `end`."""
         query = "SELECT * FROM record WHERE key < ? AND substr(id, 1, ?) = ?"
         cursor = self._connection.execute(query, (end, len(prefix), prefix.encode()))
         with contextlib.closing(cursor):
-            yield from (record for record in starmap(self._verified, cursor) if record is not None)
+            yield from (record for record in map(self._verified, cursor) if record is not None)
 
     def commit(self, added: Sequence[Record], removed: Sequence[bytes]) -> None:
         """Insert records, in order of arrival, and delete row keys, in one durable transaction.
@@ -257,6 +261,13 @@ class JournalFile:
         self.empty_log()
         return False
 
+    def is_log_long(self) -> bool:
+        """Return whether the WAL needs `empty_log`, which waits for the end of the current read."""
+        try:
+            return os.path.getsize(f"{self.path}{LOG_SUFFIX}") > LOG_BYTES_MAX
+        except OSError:  # The next commit reports a missing disk.
+            return False
+
     def empty_log(self) -> None:
         """Truncate the WAL, which may still hold deleted texts. Takes 0.4 to 2 ms. Raises sqlite3.Error."""
         ((is_busy, _, _),) = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
@@ -270,11 +281,11 @@ class JournalFile:
                 self._open.close()
             self._open = None
 
-    def _verified(
-        self, key: bytes, id: bytes, raw: bytes, signature: bytes, label: bytes = b""
-    ) -> Record | None:
-        """Return None if the row is damaged."""
+    def _verified(self, row: tuple[bytes, ...]) -> Record | None:
+        """Return None if the row is damaged. In schema version 1 it has no label."""
         try:
+            key, id, raw, signature = row[:4]
+            label = row[4] if len(row) > 4 else b""
             if raw and label == b"":
                 return plain_record(key, id, raw, signature)
             texts = id.decode(), raw.decode(), signature.decode()

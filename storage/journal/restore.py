@@ -130,12 +130,13 @@ class Restorer:
                 keys = [last, *map(row_key, records)]
                 if not all(map(lt, keys, keys[1:])):  # SQLite does not notice misplaced pages
                     raise JournalDamaged("the saved records are damaged: they are not in the right order")
-                for due in batches(order.take(records, file.places(keys[1:])), READ_ROWS):
-                    self._offer(due)
+                due = order.take(records, file.places(keys[1:]))
+                for batch in (due,) if isinstance(due, list) else batches(due, READ_ROWS):
+                    self._offer(batch)
                 done, last = done + len(records), keys[-1]
                 self._progress(done, total)
-        for due in batches(order.rest(), READ_ROWS):
-            self._offer(due)
+        for batch in batches(order.rest(), READ_ROWS):
+            self._offer(batch)
         self._name_files(file)
         file.continue_order()
 

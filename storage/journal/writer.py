@@ -93,7 +93,8 @@ class JournalWriter:
         self._seq = durable_seq
         self._expired_below = b""  # rows with smaller keys have expired
         self._clean = False  # whether the file may still contain expired rows
-        # Whether the write-ahead log may still contain removed texts, for example from before a crash.
+        # Whether the write-ahead log may still contain removed texts, for example from before a crash,
+        # or has grown too long.
         self._log_dirty = True
         self._empty_log_s = 0.0  # when the log may be emptied next
         self._begun_s = math.inf  # when the write that is still running began
@@ -305,7 +306,7 @@ class JournalWriter:
             last = {key: record for _, key, record in changes if key >= expired_below}
             removed = [key for key, record in last.items() if record is None]
             self._file.commit([record for record in last.values() if record is not None], removed)
-            self._log_dirty |= bool(removed)
+            self._log_dirty |= bool(removed) or self._file.is_log_long()
             with self._work:
                 for _ in changes:
                     _, key, record = self._queue.popleft()

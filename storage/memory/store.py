@@ -221,6 +221,8 @@ class MemoryStore:
         # Most readers lack only the newest record.
         if seq >= tables.seq - 1 and not backwards and not isinstance(newest := tables.by_seq(seq + 1), Stub):
             return [(seq + 1, newest)] if newest is not None and newest.key >= oldest else found
+        if tables.stubs.count:  # After a suspend, millions of stubs may have expired. Skip their segments.
+            floor_ms = max(floor_ms, wall_ms - self._ttl_ms + 1)
         while True:  # A further round is needed only to make up for damaged rows.
             if disk_prefixes is not None:
                 arrived = tables.in_memory_or_under(disk_prefixes, seq, floor_ms)

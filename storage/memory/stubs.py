@@ -4,7 +4,7 @@ A stub has all that is needed to find the record's row, and to remove the record
 expiry and the comparison with peers work even if the disk does not.
 
 A Python object for each record would take more memory than its fields. So stubs are packed into byte arrays,
-and a `Stub` is made only when one is used. With the two hash indexes, that takes about 100 bytes for a record.
+and a `Stub` is made only when one is used. With the two hash indexes, a stub takes about 100 bytes.
 """
 
 import struct
@@ -77,10 +77,11 @@ class HashIndex:
         self._seqs: defaultdict[int, array[int]] = defaultdict(lambda: array("Q"))
 
     def extend(self, hashes: Iterable[int], seqs: Iterable[int]) -> None:
+        count, tags, numbers = self._count, self._tags, self._seqs
         for hashed, seq in zip(hashes, seqs, strict=True):
-            bucket = hashed % self._count
-            self._tags[bucket] += chr(hashed & _TAG_MASK)
-            self._seqs[bucket].append(seq)
+            bucket = hashed % count
+            tags[bucket] += chr(hashed & _TAG_MASK)
+            numbers[bucket].append(seq)
 
     def remove(self, hashed: int, seq: int) -> None:
         """Remove an entry, which must be present."""

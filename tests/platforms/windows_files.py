@@ -5,16 +5,17 @@ import os
 import sys
 import tempfile
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
 from node.client.local_file import read_file
-from storage import DataDir, StoreUnusable, open_store, read_peers, write_peers
+from storage import DataDir, StoreLimits, StoreUnusable, open_store, read_peers, write_peers
 from storage.files.blob import Blob
 from storage.files.blob_store import BlobStore
 from storage.files.spool import Spool
 from storage.system import open_file
+from tests.storage.journals import add, evict, held, make_record, open_journal, overwrite, wait_for
 from validator.manifest import CHUNK_BYTES
 
 # Text mode would change the line ends, and stop at Ctrl-Z.
@@ -94,6 +95,24 @@ def a_damaged_journal_is_set_aside(folder):
     assert len(list(folder.glob("journal-damaged-*.sqlite"))) == 1
 
 
+def evicted_records_are_read_back_checked_and_erased(folder):
+    records = [make_record(n, f"text {n:03} " + "x" * 500) for n in range(100)]
+    limits = StoreLimits(memory_bytes=0)
+    with closing(open_journal(folder, limits=limits)) as store:
+        add(store, *records)
+        evict(store)
+        assert held(store) == records
+    with closing(open_journal(folder, limits=limits)) as store:
+        overwrite(folder, b"text 000", b"TEXT 000")
+        assert held(store) == records[1:]
+        add(store, records[0], tombstone := make_record(200, "", records[-1].id))
+        evict(store)
+        assert held(store) == [*records[:-1], tombstone]
+        files = folder / "journal.sqlite", folder / "journal.sqlite-wal"
+        wait_for(lambda: not any(b"text 099" in file.read_bytes() for file in files))
+    assert [path.name for path in folder.glob("journal*")] == ["journal.sqlite"]
+
+
 def only_abandoned_temporary_folders_are_deleted(folder):
     store = BlobStore(None, None)
     ours = store.new_folder("a").parent
@@ -124,6 +143,7 @@ CHECKS = (
     a_file_is_replaced_under_a_brief_reader,
     a_data_directory_has_one_owner,
     a_damaged_journal_is_set_aside,
+    evicted_records_are_read_back_checked_and_erased,
     only_abandoned_temporary_folders_are_deleted,
     a_pipe_is_not_taken_for_seekable,
 )

@@ -11,6 +11,7 @@ from contextlib import closing
 from pathlib import Path
 
 from storage import JournalStore, StoreLimits, open_store
+from storage.journal.file import JournalFile
 from storage.journal.writer import JournalWriter
 from validator import Record, key_bound, sign
 
@@ -23,6 +24,9 @@ PATIENCE_S = 60.0
 FEW_RECORDS_BYTES = 1_500
 """Memory for two small records."""
 
+DEFAULT_LIMITS = StoreLimits()
+"""For `open_journal`. The fixture `any_memory` changes them."""
+
 
 def make_record(
     n: int, raw: str | None = None, id: str = "", time_stamp: int | None = None, label: str = ""
@@ -33,7 +37,7 @@ def make_record(
 
 
 def open_journal(path: Path, wall_ms: int = T0, limits: StoreLimits | None = None) -> JournalStore:
-    store = open_store(TTL_MS, limits, path, wall_ms)
+    store = open_store(TTL_MS, limits or DEFAULT_LIMITS, path, wall_ms)
     assert isinstance(store, JournalStore)
     return store
 
@@ -110,6 +114,17 @@ def damage(path: Path) -> bytes:
     data = data[:39] + bytes([data[39] ^ 1]) + data[40:]  # this byte belongs to the number of free pages
     path.write_bytes(data)
     return data
+
+
+def break_reads(monkeypatch):
+    """Make every read of a row fail."""
+
+    def fail(*arguments):
+        raise sqlite3.OperationalError("disk I/O error")
+        yield
+
+    monkeypatch.setattr(JournalFile, "lookup", fail)
+    monkeypatch.setattr(JournalFile, "records", fail)
 
 
 def overwrite(directory: Path, old: bytes, new: bytes) -> None:

@@ -27,16 +27,17 @@ KILLS_PER_DIRECTORY = 8 if LONG else 3
 """After this number of kills the test uses a new data directory, so that starting and listing stay fast."""
 
 
+@pytest.mark.parametrize("memory", ["64MiB", "2KiB"])
 @pytest.mark.parametrize("round", range(KILLS // KILLS_PER_DIRECTORY))
 @pytest.mark.timeout(60 + 10 * KILLS_PER_DIRECTORY)
-def test_what_was_acknowledged_survives_kill_9_at_any_moment(tmp_path: Path, round: int) -> None:
+def test_what_was_acknowledged_survives_kill_9_at_any_moment(tmp_path: Path, round: int, memory: str) -> None:
     """Clients post single records and batches while the node is killed again and again. All confirmed records
     must be listed with the same bytes."""
     rng = random.Random(round)
     posted: dict[str, str] = {}
     acknowledged: set[str] = set()
     for kill in range(KILLS_PER_DIRECTORY + 1):
-        with running(durable_node(tmp_path)) as node:
+        with running(durable_node(tmp_path, "--record-memory", memory)) as node:
             listed = {r["id"]: r for r in node.listing()}
             assert acknowledged <= listed.keys()
             assert all(r["raw"] == posted[id] for id, r in listed.items())

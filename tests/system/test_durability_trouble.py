@@ -58,11 +58,12 @@ def refusal(node: NodeProcess, raw: str, id: str) -> str:
     return reason
 
 
-def test_on_a_full_disk_posts_are_refused_and_all_else_goes_on(small_disk: Path) -> None:
+@pytest.mark.parametrize("memory", ["64MiB", "0"])
+def test_on_a_full_disk_posts_are_refused_and_all_else_goes_on(small_disk: Path, memory: str) -> None:
     """Posts get status 507 with the reason. Reads, messages between nodes and health checks still work. When
     the disk has space again, posts succeed without a restart."""
     data = small_disk / "data"
-    with cluster() as c:
+    with cluster("--record-memory", memory) as c:
         node, other = wait_answers(c.add("--data-dir", str(data))), wait_answers(c.add())
         wait_peers(node, 1)
         node.post("before", "before")

@@ -24,7 +24,8 @@ def patient_stop(monkeypatch):
 
 
 class House:
-    def __init__(self, folder, key):
+    def __init__(self, folder, key, record_memory="64MiB"):
+        self._record_memory = record_memory
         self.folder, self._key = folder, key
         self._ports = {"nas": free_port(), "pi": free_port()}
 
@@ -33,6 +34,7 @@ class House:
         (other,) = (port for each, port in self._ports.items() if each != name)
         settings = {"name": name, "data_dir": str(self.folder / name), "encoders": "0", "down_after": "10s"}
         settings |= {"peer": f"127.0.0.1:{self._ports[name]}", "join": f"127.0.0.1:{other}"}
+        settings["record_memory"] = self._record_memory
         if self._key:
             settings["key"] = self._key.line
         given, clock = config(*settings.items()), Clock(offset_ms)
@@ -106,11 +108,12 @@ async def test_a_second_restart_does_not_make_a_clock_credible_that_is_years_ahe
         assert not accepts(nas)
 
 
+@pytest.mark.parametrize("memory", ["64MiB", "0"])
 @pytest.mark.parametrize("stamped_ahead_ms", [0, HOUR_MS])
 async def test_records_that_only_the_journal_has_return_when_the_clock_is_set_back(
-    tmp_path, stamped_ahead_ms
+    tmp_path, stamped_ahead_ms, memory
 ):
-    house = House(tmp_path, None)
+    house = House(tmp_path, None, memory)
     async with house.node("nas", stamped_ahead_ms) as nas:
         record = nas.submit("kept", "x", None).record
     async with house.node("nas", YEARS_MS) as nas:

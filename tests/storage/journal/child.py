@@ -1,5 +1,5 @@
 """Write records in a process of its own, until a test kills it: `python -m tests.storage.journal.child DIR
-FIRST`.
+FIRST MEMORY_BYTES`.
 
 It adds records without end, numbered from FIRST. After each commit it appends the number of the last saved
 record to the file DIR/acknowledged. Some records are long enough to need extra pages in the journal.
@@ -9,7 +9,7 @@ import os
 import sys
 from pathlib import Path
 
-from storage import Inserted
+from storage import Inserted, StoreLimits
 from tests.storage.journals import T0, make_record, open_journal, wait_durable
 from validator import Record
 
@@ -21,7 +21,7 @@ def numbered(n: int) -> Record:
 def main() -> None:
     """Add records until the process is killed."""
     directory, first = Path(sys.argv[1]), int(sys.argv[2])
-    store = open_journal(directory)
+    store = open_journal(directory, limits=StoreLimits(memory_bytes=int(sys.argv[3])))
     before = store.statistics().seq
     fd = os.open(directory / "acknowledged", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 

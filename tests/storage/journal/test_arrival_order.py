@@ -16,6 +16,9 @@ import sys
 from pathlib import Path
 from dayfly.storage import open_store
 from dayfly.validator import Record, sign
+import pytest
+
+pytestmark = pytest.mark.usefixtures("any_memory")
 ttl_ms, now_ms = map(int, sys.argv[2:])
 store = open_store(ttl_ms, None, Path(sys.argv[1]), now_ms)
 print(store.report.restored, repr(store.report.damage))

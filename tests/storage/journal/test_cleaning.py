@@ -15,6 +15,8 @@ from storage.journal.file import FREE_PAGES_MAX
 from tests.contracts.stores import FAST_DIR
 from tests.storage.journals import T0, TTL_MS, add, clean, held, make_record, open_journal, rows
 
+pytestmark = pytest.mark.usefixtures("any_memory")
+
 
 def test_expired_rows_are_removed_ten_minutes_after_the_start_and_then_every_minute(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

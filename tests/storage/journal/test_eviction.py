@@ -2,7 +2,6 @@
 
 import itertools
 import random
-import sqlite3
 import tracemalloc
 from contextlib import closing
 
@@ -18,12 +17,13 @@ from storage import (
     StoreUnreadable,
 )
 from storage.index import Index
-from storage.journal.file import JournalFile, create_journal
+from storage.journal.file import create_journal
 from tests.contracts.stores import EvictingStore
 from tests.storage.journals import (
     T0,
     TTL_MS,
     add,
+    break_reads,
     damage,
     evict,
     held,
@@ -55,14 +55,6 @@ def store(tmp_path):
     create_journal(tmp_path / "journal.sqlite", RECORDS)
     with closing(open_journal(tmp_path, limits=NO_MEMORY)) as store:
         yield store
-
-
-def break_reads(monkeypatch):
-    def lookup(self, keys):
-        raise sqlite3.OperationalError("disk I/O error")
-        yield
-
-    monkeypatch.setattr(JournalFile, "lookup", lookup)
 
 
 def in_slices(store, now, backwards, floor_ms, **conditions):
@@ -116,10 +108,24 @@ def test_it_answers_like_the_store_in_memory(seed, monkeypatch):
         assert store.take_lost() == []
 
 
+def test_a_start_keeps_the_newest_records_and_the_alarms_in_memory(tmp_path, monkeypatch):
+    for module in ("restore", "store"):
+        monkeypatch.setattr(f"storage.journal.{module}.READ_ROWS", 10)
+    alarm = make_record(-1, id="t0/alarm", label="tags: node-down\n")
+    loser = make_record(50, id=RECORDS[3].id)
+    create_journal(tmp_path / "journal.sqlite", [alarm, loser, *RECORDS])
+    with closing(open_journal(tmp_path, limits=StoreLimits(memory_bytes=4_000))) as store:
+        assert held(store) == [alarm, *RECORDS]
+        assert [store.get(record.id, T0) for record in RECORDS] == RECORDS
+        break_reads(monkeypatch)
+        in_memory = StoreReader(store).candidates(0, T0, 100, disk_prefixes=())
+        assert [record for _, record in in_memory] == [alarm, *RECORDS[-3:]]
+
+
 def test_below_its_memory_a_store_never_reads_the_disk(tmp_path, monkeypatch):
     create_journal(tmp_path / "journal.sqlite", RECORDS)
-    break_reads(monkeypatch)
     with closing(open_journal(tmp_path)) as store:
+        break_reads(monkeypatch)
         assert held(store) == RECORDS == store.expire(T0 + 2 * TTL_MS, 1_000)
 
 
@@ -145,6 +151,16 @@ def test_a_retracted_text_leaves_the_cache_and_the_disk_after_an_unfinished_read
         add(store, make_record(200, "", "t1/7"))
         assert not store.rows._cache
         wait_for(lambda: not any(b"text 007" in path.read_bytes() for path in tmp_path.glob("journal*")))
+
+
+def test_a_log_that_grew_during_a_read_is_emptied(store, tmp_path, monkeypatch):
+    monkeypatch.setattr("storage.journal.file.LOG_BYTES_MAX", 100_000)
+    wait_for(lambda: not store.writer._log_dirty)
+    with store.rows._file_lock, closing(store._reading.records(b"")) as unfinished:
+        next(unfinished)
+        store.add(make_record(200, "x" * 200_000), T0)
+        evict(store)
+    wait_for(lambda: not store.writer._file.is_log_long())
 
 
 def test_a_damaged_row_is_dropped_and_can_be_stored_again(store, tmp_path):

@@ -33,6 +33,8 @@ from tests.storage.journals import (
     wait_for,
 )
 
+pytestmark = pytest.mark.usefixtures("any_memory")
+
 
 @pytest.fixture(params=[4])
 def small_disk(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]:

@@ -9,6 +9,8 @@ import pytest
 from storage import Inserted, StoreLimits
 from tests.storage.journals import T0, TTL_MS, add, held, make_record, open_journal, rows, wait_idle
 
+pytestmark = pytest.mark.usefixtures("any_memory")
+
 YEARS_MS = 3 * 365 * TTL_MS
 SHORT = "ttl: 10\n"
 

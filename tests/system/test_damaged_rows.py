@@ -1,0 +1,73 @@
+"""Bytes of the journal change under a running node that keeps only a few records in memory."""
+
+import shutil
+from contextlib import contextmanager, suppress
+from http.client import HTTPException
+
+from tests.processes import cluster, wait_until
+from tests.storage.journals import overwrite
+from tests.system.durable import fill_journal, log_lines
+
+COUNT = 500
+TEXTS = [f"{n} ".ljust(86, "x") for n in range(COUNT)]
+PAGE_BYTES = 8_192
+VICTIM = f"/v1/records/{350:032x}"
+
+
+@contextmanager
+def node_and_later_peer(folder):
+    """Yield a node, and a function that starts a peer with the same records."""
+    (folder / "node").mkdir()
+    fill_journal(folder / "node", COUNT)
+    shutil.copytree(folder / "node", folder / "peer")
+    with cluster("--record-memory", "2KiB") as made:
+        made.constants = {"node.core.SWEEP_S_MAX": 0.2, "node.data.repairs.REQUEST_EVERY_S": 0.2}
+        node = made.add("--data-dir", str(folder / "node")).wait_ready()
+        yield node, lambda: made.add("--data-dir", str(folder / "peer"))
+        assert "Traceback" not in node.log.read_text()
+
+
+def texts(node):
+    """Return the listed texts, or None if the listing fails, as it may after its first bytes."""
+    with suppress(HTTPException, ConnectionError):
+        answer = node.ask("POST", "/listAllRecentData")
+        if answer.status == 200:
+            return [record["raw"] for record in answer.json()["data_list"]]
+    return None
+
+
+def says(node, words):
+    return words.encode() in node.ask("GET", "/v1/status").body
+
+
+def test_a_changed_text_is_never_served_and_a_peer_repairs_it(tmp_path):
+    with node_and_later_peer(tmp_path) as (node, start_peer):
+        overwrite(tmp_path / "node", b"350 xxx", b"350 BAD")
+        assert texts(node) == TEXTS[:350] + TEXTS[351:]
+        node.wait_logged("saved records were damaged")
+        wait_until(lambda: says(node, "has damaged records"), "the status names the damage")
+        peer = start_peer()
+        wait_until(lambda: texts(node) == TEXTS, "the peer has supplied the record")
+        wait_until(lambda: not says(node, "has damaged records"), "the trouble has ended")
+        peer.kill()
+        node.post("Its commit covers the repaired row.")
+        node.kill()
+        assert texts(node.start().wait_ready())[:-1] == TEXTS
+        assert log_lines(node, "the journal was damaged") == []
+
+
+def test_a_destroyed_page_gives_errors_until_a_peer_has_sent_its_records(tmp_path):
+    with node_and_later_peer(tmp_path) as (node, start_peer):
+        journal = (tmp_path / "node" / "journal.sqlite").read_bytes()
+        at = journal.index(b"350 xxx") // PAGE_BYTES * PAGE_BYTES
+        overwrite(tmp_path / "node", journal[at : at + 200], bytes(PAGE_BYTES))
+        assert node.ask("GET", VICTIM).status == 503
+        assert node.ask("PUT", VICTIM, "another text").status == 507
+        assert node.ask("DELETE", VICTIM).status in (503, 507)
+        assert texts(node) is None
+        wait_until(lambda: says(node, "cannot read its disk"), "the status names the disk")
+        node.post("Posts go on.")
+        start_peer()
+        wait_until(lambda: texts(node) is not None, "the peer has sent copies")
+        assert texts(node) == [*TEXTS, "Posts go on."]
+        assert says(node, "cannot read its disk")
