@@ -11,7 +11,6 @@ from contextlib import closing
 from pathlib import Path
 
 from storage import JournalStore, StoreLimits, open_store
-from storage.journal.file import JournalFile
 from storage.journal.writer import JournalWriter
 from validator import Record, key_bound, sign
 
@@ -114,17 +113,6 @@ def damage(path: Path) -> bytes:
     data = data[:39] + bytes([data[39] ^ 1]) + data[40:]  # this byte belongs to the number of free pages
     path.write_bytes(data)
     return data
-
-
-def break_reads(monkeypatch):
-    """Make every read of a row fail."""
-
-    def fail(*arguments):
-        raise sqlite3.OperationalError("disk I/O error")
-        yield
-
-    monkeypatch.setattr(JournalFile, "lookup", fail)
-    monkeypatch.setattr(JournalFile, "records", fail)
 
 
 def overwrite(directory: Path, old: bytes, new: bytes) -> None:

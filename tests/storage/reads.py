@@ -3,6 +3,7 @@
 import math
 import sqlite3
 from contextlib import closing
+from functools import partial
 
 
 class Reads:
@@ -10,7 +11,8 @@ class Reads:
 
     def __init__(self, store):
         self.count, self.count_max = 0, math.inf
-        self._lookup, store._reading.lookup = store._reading.lookup, self._counted
+        file = store._reading
+        file.lookup, file.records = partial(self._counted, file.lookup), partial(self._counted, file.records)
 
     def fail(self, after=0):
         self.count_max = self.count + after
@@ -18,8 +20,8 @@ class Reads:
     def mend(self):
         self.count_max = math.inf
 
-    def _counted(self, keys):
-        with closing(self._lookup(keys)) as rows:
+    def _counted(self, read, keys):
+        with closing(read(keys)) as rows:
             for row in rows:
                 if self.count >= self.count_max:
                     raise sqlite3.OperationalError("disk I/O error")

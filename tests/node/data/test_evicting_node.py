@@ -9,7 +9,8 @@ from cluster.protocol.codec import encode_push
 from eventbus import RecordLost
 from storage import StoreLimits, open_store
 from tests.node.data.clocks import HOUR_MS, YEARS_MS, Clock, nodes, until
-from tests.storage.journals import break_reads, evict
+from tests.storage.journals import evict
+from tests.storage.reads import Reads
 
 IDS = [f"t/{n}" for n in range(30)]
 
@@ -47,27 +48,25 @@ async def test_records_of_a_clock_that_was_ahead_are_stamped_again_in_order(tmp_
         assert [record.id for record in peer.page(b"", 100)] == IDS
 
 
-async def test_records_expire_on_a_dead_disk_and_return_with_the_right_clock(tmp_path, store, monkeypatch):
+async def test_records_expire_on_a_dead_disk_and_return_with_the_right_clock(tmp_path, store):
     async with nodes(tmp_path) as start:
         records = fill(node := await start(store=store))
         events = []
         node.bus.listen(events.extend)
-        with monkeypatch.context() as patch:
-            break_reads(patch)
-            node.clock.offset_ms = YEARS_MS
-            await until(lambda: len(node) == 0)
+        (reads := Reads(store)).fail()
+        node.clock.offset_ms = YEARS_MS
+        await until(lambda: len(node) == 0)
+        reads.mend()
         assert events == [RecordLost(seq, record.key) for seq, record in enumerate(records, 1)]
         node.clock.offset_ms = 0
         await until(lambda: node.page(b"", 100) == records)
 
 
-async def test_a_peer_gets_what_is_in_memory_and_is_not_told_that_the_rest_is_gone(
-    tmp_path, store, monkeypatch
-):
+async def test_a_peer_gets_what_is_in_memory_and_is_not_told_that_the_rest_is_gone(tmp_path, store):
     async with nodes(tmp_path) as start:
         records = fill(node := await start(store=store))
         tombstone = node.retract("other").record
-        break_reads(monkeypatch)
+        Reads(store).fail()
         outbox = Outbox(node)
         outbox.serve([record.digest for record in (records[0], tombstone, records[1])])
         assert outbox.next_write() == encode_push([tombstone])

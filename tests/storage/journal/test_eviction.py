@@ -23,7 +23,6 @@ from tests.storage.journals import (
     T0,
     TTL_MS,
     add,
-    break_reads,
     damage,
     evict,
     held,
@@ -34,6 +33,7 @@ from tests.storage.journals import (
     wait_for,
     wait_idle,
 )
+from tests.storage.reads import Reads
 from validator.manifest import FILE_TYPE
 
 NO_MEMORY = StoreLimits(memory_bytes=0)
@@ -117,15 +117,15 @@ def test_a_start_keeps_the_newest_records_and_the_alarms_in_memory(tmp_path, mon
     with closing(open_journal(tmp_path, limits=StoreLimits(memory_bytes=4_000))) as store:
         assert held(store) == [alarm, *RECORDS]
         assert [store.get(record.id, T0) for record in RECORDS] == RECORDS
-        break_reads(monkeypatch)
+        Reads(store).fail()
         in_memory = StoreReader(store).candidates(0, T0, 100, disk_prefixes=())
         assert [record for _, record in in_memory] == [alarm, *RECORDS[-3:]]
 
 
-def test_below_its_memory_a_store_never_reads_the_disk(tmp_path, monkeypatch):
+def test_below_its_memory_a_store_never_reads_the_disk(tmp_path):
     create_journal(tmp_path / "journal.sqlite", RECORDS)
     with closing(open_journal(tmp_path)) as store:
-        break_reads(monkeypatch)
+        Reads(store).fail()
         assert held(store) == RECORDS == store.expire(T0 + 2 * TTL_MS, 1_000)
 
 
@@ -183,26 +183,26 @@ def test_a_slice_of_only_damaged_rows_is_not_the_end(store, tmp_path):
 
 def test_an_unreadable_disk_gives_errors_and_loses_nothing(store, monkeypatch):
     alarm = make_record(200, id="t0/alarm", label="tags: node-down\n")
-    with monkeypatch.context() as patch:
-        break_reads(patch)
-        for read in (lambda: held(store), lambda: store.get("t1/7", T0), lambda: store.arrivals(0, T0, 5)):
-            with pytest.raises(StoreUnreadable, match="cannot be read: disk I/O error"):
-                read()
-        assert list(map(type, store.add_many([RECORDS[7], alarm], T0))) == [HolderUnreadable, Inserted]
-        evict(store)
-        assert StoreReader(store).candidates(0, T0, 5, disk_prefixes=()) == [(101, alarm)]
-        assert store.rows.trouble
+    (reads := Reads(store)).fail()
+    for read in (lambda: held(store), lambda: store.get("t1/7", T0), lambda: store.arrivals(0, T0, 5)):
+        with pytest.raises(StoreUnreadable, match="cannot be read: disk I/O error"):
+            read()
+    assert list(map(type, store.add_many([RECORDS[7], alarm], T0))) == [HolderUnreadable, Inserted]
+    evict(store)
+    assert StoreReader(store).candidates(0, T0, 5, disk_prefixes=()) == [(101, alarm)]
+    assert store.rows.trouble
+    reads.mend()
     assert held(store) == [*RECORDS, alarm]
     monkeypatch.setattr("storage.journal.rows.SLICE_S", 60)
     store.rows.retry()
     assert not store.rows.trouble
 
 
-def test_a_tombstone_replaces_an_unreadable_text(store, monkeypatch):
+def test_a_tombstone_replaces_an_unreadable_text(store):
     tombstone = make_record(200, "", "t1/7")
-    with monkeypatch.context() as patch:
-        break_reads(patch)
-        add(store, tombstone)
+    (reads := Reads(store)).fail()
+    add(store, tombstone)
+    reads.mend()
     assert held(store) == [*RECORDS[:7], *RECORDS[8:], tombstone]
 
 
@@ -211,7 +211,7 @@ def test_unreadable_records_expire_and_leave_the_disk(tmp_path, monkeypatch):
     with closing(open_journal(tmp_path, limits=NO_MEMORY)) as store:
         add(store, make_record(1, id="a/1", label="series: s\nttl: 10\n"), make_record(2))
         evict(store)
-        break_reads(monkeypatch)
+        Reads(store).fail()
         assert store.expire(T0 + 20_000, 10) == []
         assert [stub.seq for stub in store.take_lost()] == [1]
         assert (store.statistics().records, store.statistics().extended) == (1, 0)
