@@ -1,6 +1,6 @@
 """A sorted set for indexes with an entry for each record. A `bytes` in a list would take 41 bytes more."""
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -19,7 +19,7 @@ class PackedSet:
     def __init__(self, width: int) -> None:
         self._width = width
         self._count = 0
-        self._chunks: list[bytearray] = []  # None is empty, so they compare like their first entries.
+        self._chunks: list[bytearray] = []  # No chunk is empty, so they compare like their first entries.
 
     def __len__(self) -> int:
         return self._count
@@ -51,6 +51,21 @@ class PackedSet:
         self._count += 1
         return True
 
+    def update(self, entries: list[bytes]) -> None:
+        """Add entries that differ from each other. Those above `last` take much less time than with `add`."""
+        chunks = self._chunks
+        entries = sorted(entries)
+        at = bisect_right(entries, self.last())
+        for entry in entries[:at]:
+            self.add(entry)
+        self._count += len(entries) - at
+        while at < len(entries):
+            if not chunks or len(chunks[-1]) == CHUNK_ENTRIES_MAX * self._width:
+                chunks.append(bytearray())
+            room = CHUNK_ENTRIES_MAX - len(chunks[-1]) // self._width
+            chunks[-1] += b"".join(entries[at : at + room])
+            at += room
+
     def find(self, key: bytes) -> bytes:
         """Return the first entry that begins with `key`, or b""."""
         if not self._chunks:
@@ -79,7 +94,7 @@ class PackedSet:
         for chunk in self._chunks:
             data = bytes(chunk)
             entries = [data[at : at + width] for at in range(0, len(data), width)]
-            chunk[:] = b"".join(filter(is_kept, entries))
+            chunk[:] = b"".join([entry for entry in entries if is_kept(entry)])
         self._chunks = [chunk for chunk in self._chunks if chunk]
         self._count = sum(map(len, self._chunks)) // width
 
@@ -100,6 +115,6 @@ class PackedSet:
         i = bisect_left(chunks, key)
         if i == 0 or chunks[i - 1][-width:] < key:
             return (i, 0) if i < len(chunks) else (i - 1, len(chunks[-1]))
-        chunk = chunks[i - 1]
-        offsets = range(0, len(chunk), width)
-        return i - 1, width * bisect_left(offsets, key, key=lambda at: chunk[at : at + width])
+        data = bytes(chunks[i - 1])
+        offsets = range(0, len(data), width)
+        return i - 1, width * bisect_left(offsets, key, key=lambda at: data[at : at + width])

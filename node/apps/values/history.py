@@ -43,10 +43,9 @@ class History:
         self._entries.add(entry)
 
     def discard(self, rank: Rank) -> None:
-        packed = _RANK.pack(*rank)
-        if self._entries.last().startswith(packed):
+        if self.last is not None and self.last.digest.startswith(rank[1]):
             self.last = None
-        self._entries.discard(packed)
+        self._entries.discard(_RANK.pack(*rank))
 
     def keep(self, record: Record) -> None:
         """Make a record that was read from the store `last`, if it has the highest rank."""

@@ -42,8 +42,7 @@ class Topic:
         self._latest = b""  # up to `LATEST_MAX` rows, in the order of arrival
 
     def extend(self, rows: list[bytes]) -> None:
-        for row in sorted(rows):
-            self.rows.add(row)
+        self.rows.update(rows)
         self._latest = (self._latest + b"".join(rows))[-LATEST_MAX * _ROW_BYTES :]
 
     def discard(self, row: bytes) -> bool:
@@ -142,7 +141,8 @@ class TopicRows:
             self._values[name] = shown
 
     def _add(self, prefix: str, rows: list[bytes]) -> None:
-        topic = self.topics[prefix] = self.topics.pop(prefix, None) or Topic()
+        topic = self.topics.pop(prefix) if prefix in self.topics else Topic()
+        self.topics[prefix] = topic
         self.count -= len(topic.rows)
         topic.extend(rows)
         self.count += len(topic.rows)

@@ -28,7 +28,8 @@ from validator.series import Rank, ending_of, has_series, is_notice, name_of, ra
 
 __all__ = ["Values", "name_of", "rank_of"]
 
-_LOAD_RECORDS = 10_000
+# The store looks up all the records that are asked for, even if a slice then reads only a few from the disk.
+_LOAD_RECORDS = 128
 
 # Entries that are read or checked before other tasks get a turn.
 SLICE_VALUES = 500

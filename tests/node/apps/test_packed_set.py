@@ -16,6 +16,10 @@ def test_it_agrees_with_a_set(monkeypatch):
         if step % 97 == 0:
             packed.retain(lambda each: each[1])
             model = {each for each in model if each[1]}
+        elif step % 250 == 0:
+            entries = [bytes((n, 2)) for n in chance.sample(range(20), 12)]
+            packed.update(entries)
+            model.update(entries)
         elif chance.random() < (0.8 if step // 250 % 2 else 0.02):
             assert packed.add(entry) == (entry not in model)
             model.add(entry)
