@@ -86,7 +86,7 @@ class Host(StoreReplica):
         self.bus.guard = StrictGuard()
         self.suspended_s = 0.0  # for so long the monotonic clock has stood still
         admission = Admission(self.store, default_chain(world.ttl_ms), self.bus, world.ttl_ms)
-        super().__init__(self.store, admission, lambda: self.now().wall_ms)
+        super().__init__(self.store, admission, partial(world.wall_ms, machine))
         config = EngineConfig(
             world.ttl_ms, SYNC_INTERVAL_S, join, *world.mesh, saved, machine=machine.address
         )

@@ -98,7 +98,7 @@ class World:
         heapq.heappush(self._heap, (max(when_s, self.now_s), next(self._count), action))
 
     def run(self, seconds: float) -> None:
-        self.run_until(lambda: False, seconds)
+        self.run_until(lambda: False, seconds, every_s=seconds)
 
     def run_until(self, condition: Callable[[], bool], seconds: float, every_s: float = 0.0) -> bool:
         """Return whether `condition` came true. It is evaluated at most once in `every_s`."""
