@@ -64,3 +64,16 @@ def test_reports_survive_a_kill_and_count_after_a_start_with_lower_limits(tmp_pa
         assert node.ask("DELETE", "/v1/records/logs/250").status == 200
         assert node.ask("POST", "/v1/ping/jobs/a").status == 200
         assert texts(node, "jobs/") == ["jobs/a failed\nbroke", "back"]
+
+
+def test_the_log_says_once_that_the_store_is_full_and_once_that_it_has_room():
+    full, room = "its store is full (--bytes-max 2097152)", "has room for posts again"
+    with cluster() as nodes:
+        node = nodes.add("--bytes-max", "2MiB").wait_ready()
+        for number in range(4):
+            assert node.ask("PUT", f"/v1/records/logs/{number}", "x" * 522_000).status == 201
+        wait_until(lambda: full in node.log.read_text(), "the log names the limit")
+        assert room not in node.log.read_text()
+        assert node.ask("DELETE", "/v1/records/logs/0").status == 200
+        wait_until(lambda: room in node.log.read_text(), "the log tells of the end")
+        assert (node.log.read_text().count(full), node.log.read_text().count(room)) == (1, 1)

@@ -12,6 +12,7 @@ from eventbus.log import Logger
 from eventbus.timer import Timer
 from node.application import Application
 from node.apps.alerts.alerts import Alerts, Environment
+from node.apps.alerts.members.health import STORE
 from node.apps.alerts.notify.context import NodeContext
 from node.apps.alerts.notify.driver import send, url_error
 from node.apps.alerts.notify.jobs import Job
@@ -74,7 +75,15 @@ class AlertsApplication(Application):
             await alerts.run(_NodeRuntime(core, alerts.forwarder.context, nursery))
 
     def on_sweep(self) -> None:
-        self.alerts.health.update(self._core.wall_ms())
+        health = self.alerts.health
+        was_full = health.is_full
+        health.update(self._core.wall_ms())
+        # A failing disk and a wrong clock are logged by the code that detects them.
+        if health.is_full and not was_full:
+            text = next(trouble.text for trouble in health.own if trouble.kind == STORE)
+            _log.warning("the store is full; raise its limit, or post with a shorter ttl", reason=text)
+        elif was_full and not health.is_full:
+            _log.info("the store has room for posts again")
 
     def take_warnings(self, records: Sequence[Record]) -> dict[bytes, str]:
         waiting = self.alerts.checks.warnings
