@@ -319,7 +319,16 @@ class Core(StoreReplica):
             return None
         writer, report = self._durability.writer, self._durability.report
         set_aside = str(report.damaged_path or "")
-        return JournalView(str(report.path), report.restored, writer.waiting, writer.trouble, set_aside)
+        damaged = self._store.damaged_total if isinstance(self._store, JournalStore) else 0
+        return JournalView(
+            str(report.path),
+            report.restored,
+            writer.waiting,
+            writer.trouble,
+            set_aside,
+            self.reader.trouble,
+            damaged,
+        )
 
     def get(self, id: str) -> Record | None:
         """Return the live record with this id, unless it is a tombstone or reserved."""

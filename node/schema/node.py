@@ -45,6 +45,8 @@ class JournalView:
         trouble: why the file cannot be written now; empty if it can.
         set_aside: if the journal was damaged when the node started, the new name of the damaged file.
             Otherwise empty.
+        read_error: why some saved records cannot be read now; empty if no read has failed.
+        damaged: how many records were found damaged since the start. Peers may have supplied them again.
     """
 
     path: str
@@ -52,6 +54,8 @@ class JournalView:
     waiting: int
     trouble: str
     set_aside: str
+    read_error: str = ""
+    damaged: int = 0
 
 
 @dataclass(slots=True)

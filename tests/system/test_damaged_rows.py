@@ -46,6 +46,7 @@ def test_a_changed_text_is_never_served_and_a_peer_repairs_it(tmp_path):
         assert texts(node) == TEXTS[:350] + TEXTS[351:]
         node.wait_logged("saved records were damaged")
         wait_until(lambda: says(node, "has damaged records"), "the status names the damage")
+        assert node.get("/v1/node")["journal"]["damaged"] == 1
         peer = start_peer()
         wait_until(lambda: texts(node) == TEXTS, "the peer has supplied the record")
         wait_until(lambda: not says(node, "has damaged records"), "the trouble has ended")
@@ -66,6 +67,7 @@ def test_a_destroyed_page_gives_errors_until_a_peer_has_sent_its_records(tmp_pat
         assert node.ask("DELETE", VICTIM).status in (503, 507)
         assert texts(node) is None
         wait_until(lambda: says(node, "cannot read its disk"), "the status names the disk")
+        assert "cannot be read" in node.get("/v1/node")["journal"]["read_error"]
         node.post("Posts go on.")
         start_peer()
         wait_until(lambda: texts(node) is not None, "the peer has sent copies")

@@ -401,6 +401,12 @@ def _journal(node: NodeState) -> Finding:
     if journal.trouble:
         fix = f"free space on the disk of {journal.path}, or repair it"
         return Finding("journal", "bad", journal.trouble, fix)
+    if journal.read_error:
+        fix = "check the disk, then restart the node, which repairs the journal"
+        return Finding("journal", "bad", journal.read_error, fix)
+    if journal.damaged:
+        found = f"records that were found damaged in {journal.path} since the start: {journal.damaged}"
+        return Finding("journal", "warning", found, "check the disk; the node asks its peers for the records")
     if aside := journal.set_aside:
         found = f"saved records may be missing: the journal was damaged at the last start, and is now {aside}"
         fix = f"check the disk, then delete {aside} and, if it exists, {aside}-wal"
