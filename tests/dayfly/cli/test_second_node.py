@@ -17,7 +17,7 @@ from tests.dayfly.commands import dayfly
 
 HELD = "the disk is full; the node holds the record in memory; repeat the request"
 LOCAL = {"not-durable", "store-full", "no-room", "files-off", "no-source", "wrong-clock", "catching-up"}
-LOCAL |= {"busy", "too-many", "bad-host"}
+LOCAL |= {"busy", "too-many", "bad-host", "unreadable"}
 
 
 @pytest.fixture(scope="module")
