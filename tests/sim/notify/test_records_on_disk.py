@@ -75,3 +75,17 @@ def test_alerts_pass_one_that_cannot_be_read_which_follows_when_the_disk_works()
     reads.mend()
     cluster.wait_for(unread, 15)
     assert not cluster.receiver.repeats()
+
+
+def test_unreadable_records_that_wait_for_a_webhook_do_not_hold_up_a_new_alert():
+    cluster = NotifyCluster((0,), WEBHOOK)
+    (host,) = cluster.first
+    unread = [post_to_wait(cluster, host) for _ in range(8)]
+    reads = Reads(host.store)
+    reads.fail()
+    cluster.run(0.2)
+    cluster.wait_for(cluster.post(host, "disk full", tags="command-failed"), 3)
+    reads.mend()
+    for record in unread:
+        cluster.wait_for(record, 70)
+    assert not cluster.receiver.repeats()

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from cluster.protocol.engine_io import Now
 from node.admission import is_reserved
 from node.apps.alerts.notify import jobs
-from node.apps.alerts.notify.backlog import LATE_WAIT_S, Backlog, Item
+from node.apps.alerts.notify.backlog import LATE_WAIT_S, REFUSALS_MAX, Backlog, Item
 from node.apps.alerts.notify.context import ClusterState, NodeContext
 from node.apps.alerts.notify.current_states import CurrentStates, is_about_health
 from node.apps.alerts.notify.cursor import Cursor
@@ -267,7 +267,11 @@ class RuleSender:
                 return Job(message_of(item, now), connect_s, (item,))
             except StoreUnreadable as error:  # As after any failure, the next node in line takes over.
                 self._open_alerts.begin((item,), now)
-                self._record_failure(Job(own_message(item.id, ""), 0, (item,)), Failure(str(error)), now)
+                # If no other node does, the item is deprioritized at once. Otherwise each unreadable record
+                # would hold up later alarms for up to two minutes.
+                refusals_min = 0 if may_give_way else REFUSALS_MAX
+                job = Job(own_message(item.id, ""), 0, (item,))
+                self._record_failure(job, Failure(str(error)), now, refusals_min)
                 return Reason.BACKING_OFF
         folded = self._cut_off.items(now) if due[0].says("down") else []
         if len({item.name for item in folded}) > 1:
@@ -313,7 +317,7 @@ class RuleSender:
         if own is not None and own.error:  # tell the others that this node can send again
             self._renew_ticket(own, now)
 
-    def _record_failure(self, job: Job, failure: Failure, now: Now) -> None:
+    def _record_failure(self, job: Job, failure: Failure, now: Now, refusals_min: int = 0) -> None:
         self._open_alerts.fail(failure, now)
         election, retry = self._election, self._retry
         ticket = replace(election.new_ticket(now), test=job.test)
@@ -328,7 +332,7 @@ class RuleSender:
             count = self.backlog.refusals_of(blamed[0])
             # The first tries of all nodes count as one, for the item too.
             if not failure.status or ticket.refusals > retry.refusals:
-                count += 1
+                count = max(count + 1, refusals_min)
             ticket = replace(ticket, item=b"".join(item.key for item in blamed), item_refusals=count)
         retry.back_off(ticket, now)
         self._log.append(ticket, now)
