@@ -106,6 +106,18 @@ async def test_current_values_and_new_records_need_no_disk(it):
     assert (await stream.event())["raw"] == "new"
 
 
+async def test_the_current_value_of_a_silent_sensor_needs_no_disk(it, monkeypatch):
+    monkeypatch.setattr(it.node.checks, "takes_values", lambda name: True)
+    fill(it.node)
+    alarm = PostedRecord("no value", "home/alarm", None, {"series": "temp", "tags": "report-missing"})
+    it.node.submit_many([alarm])
+    reads = Reads(it.node.store)
+    assert b'"id":"home/39"' in (await get(it, "/v1/series")).body
+    assert reads.count == 0
+    it.node.retract("home/39")
+    assert json.loads((await get(it, "/v1/series/home/temp")).body)["id"] == "home/38"
+
+
 async def test_a_list_that_fails_halfway_ends_with_the_error_and_breaks_off(it):
     fill(it.node)
     reads = Reads(it.node.store)

@@ -21,30 +21,43 @@ _RANK: Final = struct.Struct(">Q8s")
 
 
 class History:
-    """`last` is the record with the highest rank. After that one was removed, it is None until `keep`."""
+    """The entries of one series, and the records that may be its current value.
 
-    __slots__ = ("_entries", "last")
+    Attributes:
+        last: the record with the highest rank. After that one was removed, it is None until `keep`.
+        last_ordinary: the highest one that is no notice, or None if that is not known.
+    """
+
+    __slots__ = ("_entries", "last", "last_ordinary")
 
     def __init__(self) -> None:
         self._entries = PackedSet(_ENTRY.size)
         self.last: Record | None = None
+        self.last_ordinary: Record | None = None
 
     def __len__(self) -> int:
         return len(self._entries)
 
     def add(self, seq: int, record: Record) -> None:
         time_ms, digest = rank_of(record)
-        entry = _ENTRY.pack(time_ms, digest, seq, _flags_of(record))
+        flags = _flags_of(record)
+        entry = _ENTRY.pack(time_ms, digest, seq, flags)
         rank = entry[: _RANK.size]
         if rank > self._entries.last():
             self.last = record
         else:
             self._entries.discard(rank)  # A record that was lost comes back with a new sequence number.
         self._entries.add(entry)
+        if not flags & NOTICE:
+            known = self.last_ordinary
+            if record is self.last or (known is not None and rank_of(known) < (time_ms, digest)):
+                self.last_ordinary = record
 
     def discard(self, rank: Rank) -> None:
         if self.last is not None and self.last.digest.startswith(rank[1]):
             self.last = None
+        if self.last_ordinary is not None and self.last_ordinary.digest.startswith(rank[1]):
+            self.last_ordinary = None
         self._entries.discard(_RANK.pack(*rank))
 
     def keep(self, record: Record) -> None:

@@ -3,8 +3,8 @@
 It follows the bus, so it holds nothing that the store does not. A record whose id is the name also counts as
 a value; the store finds that one, so plain records cost the index nothing.
 
-Only the newest record of each name is kept here. Older ones are read from the store, so a method that returns
-records may raise `StoreUnreadable` unless it says that it needs no disk.
+Only the newest record and the current value of each name are kept here. Older ones are read from the store,
+so a method that returns records may raise `StoreUnreadable` unless it says that it needs no disk.
 """
 
 import sys
@@ -78,9 +78,7 @@ class Values(Application, AdmissionHooks):
         value = self.last_value(name)
         delete = self._last(self._deletes, name)
         if value is not None and is_notice(value) and self._takes_values(name):
-            value = next(
-                self._read(seq for _, _, seq, flags in self._entries(name) if not flags & NOTICE), None
-            )
+            value = self._last_ordinary(name)
         if value is not None and delete is not None and rank_of(delete) > rank_of(value):
             return None
         return value
@@ -223,16 +221,37 @@ class Values(Application, AdmissionHooks):
             return history.last
         for entry in list(takewhile(self._is_gone, history.entries())):
             self._remove(members, name, entry[:2])
-        record = next(self._read(seq for _, _, seq, _ in history.entries()), None)
+        record = next(self._read(seq for _, _, seq, _ in self._may_live(history)), None)
         if record is not None:
             history.keep(record)
         return record
+
+    def _last_ordinary(self, name: str) -> Record | None:
+        """Return the living value of this name with the highest rank that is no notice."""
+        history = self._values.get(name)
+        if history is None:
+            return None
+        if history.last_ordinary is not None and self._lives(history.last_ordinary):
+            return history.last_ordinary
+        seqs = (seq for _, _, seq, flags in self._may_live(history) if not flags & NOTICE)
+        return next(self._read(seqs), None)
+
+    def _may_live(self, history: History) -> Iterator[Entry]:
+        """Yield the entries, without those whose rank shows that they have expired.
+
+        After a suspend, that can be a whole day of them, and to ask the store for each would stall the node.
+        """
+        expired_ms = self._wall_ms() - self._ttl_ms
+        for entry in history.entries():
+            time_ms, _, _, flags = entry
+            if time_ms > expired_ms or flags & PLANNED:  # A plan's message is younger than its rank.
+                yield entry
 
     def _last_ms(self, history: History) -> int:
         """Return the time in the rank of `_last`, or 0. It reads no disk, so that posts do not need one."""
         if history.last is not None and self._lives(history.last):
             return rank_of(history.last)[0]
-        for time_ms, _, seq, _ in history.entries():
+        for time_ms, _, seq, _ in self._may_live(history):
             key = self._reader.key_of(seq)
             if key is not None and int.from_bytes(key[:TIME_BYTES]) + self._ttl_ms > self._wall_ms():
                 return time_ms

@@ -1,5 +1,7 @@
 """The index of values against a scan of the store, and what a look-up costs."""
 
+from unittest.mock import Mock
+
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
@@ -136,3 +138,15 @@ def test_a_look_up_costs_the_same_with_10_and_10_000_older_values(monkeypatch):
         return found
 
     assert costs(10) == costs(10_000)
+
+
+def test_the_store_is_not_asked_for_each_value_that_has_expired_during_a_suspend(monkeypatch):
+    node = Indexed()
+    last = node.set("home/temp", count=100)[-1]
+    for method in ("by_seqs", "key_of"):
+        monkeypatch.setattr(node.store, method, Mock(wraps=getattr(node.store, method)))
+    node.wall_ms = last.ends_at(node.ttl_ms)
+    assert (node.values.newest("home/temp"), node.values.newest_ms("home/temp")) == (None, 0)
+    assert node.store.by_seqs.call_count + node.store.key_of.call_count <= 1
+    node.wall_ms -= 1
+    assert node.values.history("home/temp") == [last]
