@@ -330,6 +330,11 @@ class Core(StoreReplica):
             damaged,
         )
 
+    @property
+    def lacks_damaged(self) -> bool:
+        """Whether live records were dropped as damaged, and no peer has sent them yet."""
+        return isinstance(self._store, JournalStore) and bool(self._store.damaged(self.wall_ms()))
+
     def get(self, id: str) -> Record | None:
         """Return the live record with this id, unless it is a tombstone or reserved."""
         record = self._store.get(id, self.wall_ms())

@@ -4,6 +4,7 @@ A record that the node holds is always served. "Not found" becomes 503 `catching
 they are, for clients that poll, unless the request says `Prefer: caught-up`.
 
 A node that has had no room for records may lack them for a day. It answers all the same, with a warning.
+So does a node that has dropped damaged records.
 """
 
 from collections.abc import Awaitable, Callable
@@ -28,7 +29,10 @@ PREFER = Parameter(
     "Prefer", "header", "`caught-up`: refuse with `catching-up` while the list may be incomplete.", TEXT
 )
 
-_INCOMPLETE = "this node has had no room for some records, so the answer may be outdated or incomplete"
+_INCOMPLETE = {
+    "full": "this node has had no room for some records, so the answer may be outdated or incomplete",
+    "damaged": "this node has lost records to a damaged disk, so the answer may be outdated or incomplete",
+}
 # These routes answer from the registry, which a full store does not affect.
 _FROM_REGISTRY = ("/v1/status", "/v1/checks", "/v1/pauses")
 
@@ -41,11 +45,13 @@ def warn_while_incomplete(routes: Blueprint, node: Core) -> None:
 
     @routes.after_app_request
     async def warn(response: Response) -> Response:
-        if node.cluster.lacks_records and (response.status_code < 400 or response.status_code == 404):
+        lacks_records = node.cluster.lacks_records or node.lacks_damaged
+        if lacks_records and (response.status_code < 400 or response.status_code == 404):
             view = current_app.view_functions.get(request.endpoint or "")
             if Need.READ in needs_of(view) and not request.path.startswith(_FROM_REGISTRY):
-                response.headers.add("warning", warning_header(_INCOMPLETE))
-                response.headers["dayfly-incomplete"] = "full"
+                cause = "full" if node.cluster.lacks_records else "damaged"
+                response.headers.add("warning", warning_header(_INCOMPLETE[cause]))
+                response.headers["dayfly-incomplete"] = cause
         return response
 
 

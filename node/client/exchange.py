@@ -71,7 +71,7 @@ class Exchange(msgspec.Struct, kw_only=True):
         on_socket: receives the socket, so that another thread can shut it down. It is then never kept.
         was_sent: whether the node may have received the request.
         trouble: what the node has said about itself, also with a refusal.
-        is_incomplete: the node has warned that it lacks records, so the answer may be outdated.
+        incomplete: why the node lacks records, so that the answer may be outdated: `full`, `damaged` or "".
     """
 
     pool: ConnectionPool
@@ -83,7 +83,7 @@ class Exchange(msgspec.Struct, kw_only=True):
     on_socket: Callable[[socket.socket], None] | None = None
     was_sent: bool = False
     trouble: str = ""
-    is_incomplete: bool = False
+    incomplete: str = ""
     _turn: threading.Event | None = None
     _connection: Connection | None = None
     _response: http.client.HTTPResponse | None = None
@@ -208,7 +208,7 @@ class Exchange(msgspec.Struct, kw_only=True):
         )
         self._response = response
         self.trouble = trouble_in(response)
-        self.is_incomplete = "dayfly-incomplete" in response.headers
+        self.incomplete = response.headers.get("dayfly-incomplete", "")
         refusal = refusal_of(self.address, response) if response.status >= 400 else None
         # A node that does not know the header is of an earlier release. It closes no idle connection at its
         # limit, so kept connections could lock other clients out.

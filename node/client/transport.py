@@ -142,11 +142,12 @@ class Transport:
 
     def _warn_if_incomplete(self, exchange: Exchange) -> None:
         node = exchange.address.node
-        if exchange.is_incomplete and time.monotonic() >= self._warned_s + LOG_EVERY_S:
+        if exchange.incomplete and time.monotonic() >= self._warned_s + LOG_EVERY_S:
             self._warned_s = time.monotonic()
-            self.warn(
-                f"{node} has had no room for some records, so its answer may be outdated; see dayfly status"
-            )
+            cause = "has had no room for some records"
+            if exchange.incomplete == "damaged":
+                cause = "has lost records to a damaged disk"
+            self.warn(f"{node} {cause}, so its answer may be outdated; see dayfly status")
 
     def _should_move(self, exchange: Exchange, untried: Sequence[NodeAddress]) -> bool:
         """Return whether to repeat an answered request on a node that is well.
