@@ -1,8 +1,12 @@
 """Sequence numbers by topic, which is the part of an id before its first slash.
 
 A table with an entry for each topic would take 190 bytes per record if each id had a topic of its own. So
-topics share buckets, and each number carries 8 more bits of its topic's hash: 9 bytes per record. A search
-for that byte runs in C, so a small topic stays fast in the bucket of a huge one.
+topics share buckets, and each number carries 8 more bits of its topic's hash, its tag. A search for that
+byte runs in C, so a small topic stays fast in the bucket of a huge one.
+
+A program often has one topic, with a few records under `app/flags/` and millions under `app/jobs/`. So each
+number also has a subtag: 8 bits of the hash of its subtopic, which is the id up to its second slash. In all,
+the index takes 10 bytes per record.
 """
 
 from array import array
@@ -10,6 +14,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping
 
 from validator import Record
+from validator.series import name_of
 
 # A power of two. With the tag, a search also finds one in 262,144 other topics.
 BUCKETS = 1024
@@ -21,50 +26,56 @@ SEGMENT_NUMBERS_MAX = 1024
 _CODE_MASK = 2**30 - 1
 _NO_TOPIC = -1
 
+# A search for the tag `_SUBTAG + n` finds the numbers with the subtag n.
+_SUBTAG = 256
+
 
 class SeqList:
-    """Ascending sequence numbers, each with a tag from 0 to 255. It must not change during an iteration."""
+    """Ascending sequence numbers, each with a tag and a subtag. It must not change during an iteration."""
 
     __slots__ = ("_firsts", "segments")
 
     def __init__(self) -> None:
-        self.segments: list[tuple[array[int], bytearray]] = []
+        self.segments: list[tuple[array[int], bytearray, bytearray]] = []
         self._firsts: list[int] = []  # no number in segment i is smaller than _firsts[i]
 
-    def append(self, seq: int, tag: int = 0) -> None:
+    def append(self, seq: int, tag: int = 0, subtag: int = 0) -> None:
         if self.segments:
-            seqs, tags = self.segments[-1]
+            seqs, tags, subtags = self.segments[-1]
             if len(tags) < SEGMENT_NUMBERS_MAX:
                 seqs.append(seq)
                 tags.append(tag)
+                subtags.append(subtag)
                 return
-        self.segments.append((array("Q", (seq,)), bytearray((tag,))))
+        self.segments.append((array("Q", (seq,)), bytearray((tag,)), bytearray((subtag,))))
         self._firsts.append(seq)
 
     def remove(self, seq: int) -> None:
         """Remove `seq`, which must be present."""
         i = bisect_right(self._firsts, seq) - 1
-        seqs, tags = self.segments[i]
+        seqs, tags, subtags = self.segments[i]
         at = bisect_left(seqs, seq)
-        del seqs[at], tags[at]
+        del seqs[at], tags[at], subtags[at]
         if not tags:
             del self.segments[i], self._firsts[i]
         elif not len(tags) % 16:  # an array keeps its memory while it shrinks by single items
-            self.segments[i] = seqs[:], tags[:]
+            self.segments[i] = seqs[:], tags[:], subtags[:]
 
     def after(self, seq: int, tag: int = 0) -> Iterator[int]:
         for i in range(max(bisect_right(self._firsts, seq) - 1, 0), len(self.segments)):
-            seqs, tags = self.segments[i]
+            seqs, tags, subtags = self.segments[i]
+            searched = tags if tag < _SUBTAG else subtags
             at = bisect_right(seqs, seq) - 1 if seqs[0] <= seq else -1
-            while (at := tags.find(tag, at + 1)) >= 0:
+            while (at := searched.find(tag % _SUBTAG, at + 1)) >= 0:
                 yield seqs[at]
 
     def before(self, seq: int, tag: int = 0) -> Iterator[int]:
         """Yield the numbers below `seq` that have this tag, highest first."""
         for i in reversed(range(bisect_left(self._firsts, seq))):
-            seqs, tags = self.segments[i]
+            seqs, tags, subtags = self.segments[i]
+            searched = tags if tag < _SUBTAG else subtags
             at = bisect_left(seqs, seq) if seqs[-1] >= seq else len(seqs)
-            while (at := tags.rfind(tag, 0, at)) >= 0:
+            while (at := searched.rfind(tag % _SUBTAG, 0, at)) >= 0:
                 yield seqs[at]
 
 
@@ -77,20 +88,28 @@ class TopicIndex:
         buckets, mask = self._buckets, BUCKETS - 1
         # Hot path: `_place` and the usual case of `SeqList.append` are inlined.
         for seq, record in records.items():
-            topic, slash, _ = record.id.partition("/")
+            topic, slash, rest = record.id.partition("/")
             if not slash:
                 continue
             code = hash(topic) & _CODE_MASK
+            if "/" in rest:
+                subtag = _subtag(record.id)
+            elif "/" in record.label:
+                # Readers also look for values by name, and a name can have more slashes than its id.
+                subtag = _subtag(name_of(record))
+            else:
+                subtag = 0
             try:
-                seqs, tags = buckets[code & mask].segments[-1]
+                seqs, tags, subtags = buckets[code & mask].segments[-1]
             except LookupError:
-                buckets.setdefault(code & mask, SeqList()).append(seq, code >> 22)
+                buckets.setdefault(code & mask, SeqList()).append(seq, code >> 22, subtag)
                 continue
             if len(tags) < SEGMENT_NUMBERS_MAX:
                 seqs.append(seq)
                 tags.append(code >> 22)
+                subtags.append(subtag)
             else:
-                buckets[code & mask].append(seq, code >> 22)
+                buckets[code & mask].append(seq, code >> 22, subtag)
 
     def remove(self, code: int, seq: int) -> None:
         """Remove a record that was given to `extend`, by its `topic_code`."""
@@ -98,7 +117,7 @@ class TopicIndex:
             self._buckets[code & (BUCKETS - 1)].remove(seq)
 
     def lists(self, prefixes: tuple[str, ...]) -> list[tuple[SeqList, int]]:
-        """Return disjoint (list, tag) pairs that cover all ids with these prefixes, which have a slash."""
+        """Return (list, tag) pairs that cover all ids with these prefixes, which have a slash."""
         places = set(map(_place, prefixes))
         return [(self._buckets[bucket], tag) for bucket, tag in places if bucket in self._buckets]
 
@@ -109,6 +128,13 @@ def topic_code(id: str) -> int:
     return hash(topic) & _CODE_MASK if slash else _NO_TOPIC
 
 
-def _place(id: str) -> tuple[int, int]:
-    code = topic_code(id)
+def _subtag(id: str) -> int:
+    return hash(id[: id.find("/", id.find("/") + 1) + 1]) % _SUBTAG
+
+
+def _place(prefix: str) -> tuple[int, int]:
+    """Return the bucket to search for a prefix, and the tag to search for."""
+    code = topic_code(prefix)
+    if prefix.count("/") > 1:
+        return code & (BUCKETS - 1), _SUBTAG + _subtag(prefix)
     return code & (BUCKETS - 1), code >> 22

@@ -10,9 +10,11 @@ from storage.memory import by_topic
 from storage.memory.arrivals import ArrivalLog
 from validator import Record
 from validator.manifest import FILE_TYPE
+from validator.series import name_in, value_id
 
 T0 = 1_800_000_000_000
 TTL_MS = 100_000
+PREFIXES = ["a/", "a/b", "a/b/", "a/b/1", "a/b/c/", "a/c/", "a//", "a/1", "ab/", "c/", "/", "a", "none/"]
 
 
 def read(store, now, backwards, **conditions):
@@ -31,13 +33,15 @@ def test_candidates_include_every_match_once_and_in_order(seed, monkeypatch):
     store._tables._log = ArrivalLog(4)
     for _ in range(400):
         now += rng.choice([300] * 100 + [TTL_MS])
-        id = rng.choice(["a/", "a/b/", "ab/", "c/", "/", "a"]) + str(rng.randrange(20))
+        id = rng.choice(["a/", "a/b/", "a/b/c/", "a/c/", "a//", "ab/", "c/", "/", "a"]) + str(
+            rng.randrange(20)
+        )
         raw, label = rng.choice(
             [("x", "")] * 3 + [("", ""), ("x", "ttl: 10\n"), ("x", f"type: {FILE_TYPE}\n")]
         )
         store.add(Record.of(id, raw, "", now + rng.randrange(-5_000, 1_000), label, TTL_MS), now)
         store.expire(now, rng.randrange(3))
-        prefixes = tuple(rng.sample(["a/", "a/b", "a/1", "ab/", "c/", "/", "a", "none/"], rng.randrange(4)))
+        prefixes = tuple(rng.sample(PREFIXES, rng.randrange(4)))
         kinds = rng.choice([(), (), (), ("file",), ("file", "tombstone")])
         floor_ms = rng.choice([0, now - rng.randrange(20_000)])
         wanted = [
@@ -56,6 +60,26 @@ def test_a_small_topic_in_the_bucket_of_a_huge_one_reads_only_its_own(monkeypatc
     store = MemoryStore(TTL_MS)
     store.add_many([Record.of(f"{'huge/' if n % 1000 else small}{n}", "x", "", T0) for n in range(3000)], T0)
     assert [seq for seq, _ in store.candidates(0, T0, 100, prefixes=(small,))] == [1, 1001, 2001]
+
+
+def test_a_small_subtopic_does_not_read_the_rest_of_its_topic():
+    store, small = MemoryStore(TTL_MS), [f"app/flags{n}/" for n in range(8)]
+    ids = [f"app/jobs/{n}" for n in range(300)] + [f"{prefix}dark" for prefix in small]
+    store.add_many([Record.of(id, "x", "", T0) for id in ids], T0)
+    # Hashes differ from run to run, and one subtopic in 256 has the tag of the jobs.
+    assert min(len(store.candidates(0, T0, 999, prefixes=(prefix,))) for prefix in small) <= len(small)
+
+
+@pytest.mark.parametrize(
+    ("id", "series"),
+    [("app/7f", "flags/dark"), value_id(f"app/{'y' * 240}/dark", "x" * 32)],
+    ids=["slash", "long"],
+)
+def test_a_value_is_a_candidate_for_a_subtopic_that_only_its_name_has(id, series):
+    store, prefix = MemoryStore(TTL_MS), name_in(id, series).removesuffix("dark")
+    assert not id.startswith(prefix)
+    store.add(Record.of(id, "x", "", T0, f"series: {series}\n", TTL_MS), T0)
+    assert len(store.candidates(0, T0, 9, prefixes=(prefix,))) == 1
 
 
 def test_one_recent_record_before_many_old_ones_does_not_make_them_candidates():
