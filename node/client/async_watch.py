@@ -79,7 +79,9 @@ class AsyncWatch(BaseAsyncWatch[ReceivedRecord]):
 
 
 class AsyncValueWatch(BaseAsyncWatch[Change]):
-    """An async iterator of `(name, record)`. Use it in a `with` or `async with` block, which closes it."""
+    """An async iterator of `(name, record)`, like `ValueWatch`. The record is None if the name has no value
+    any more. Use it in a `with` or `async with` block, which closes it.
+    """
 
     def __init__(self, watch: ValueWatch) -> None:
         super().__init__(watch)

@@ -45,10 +45,11 @@ Change = tuple[str, ReceivedRecord | None]
 
 
 class ValueWatch(BaseWatch[Change]):
-    """An iterator of `(name, record)`: first for each current value, and then for each change.
+    """An iterator of `(name, record)`: first for each current value, and then for each change. The record is
+    None if the name has no value any more.
 
-    The record is None if the name has no value any more. Values in between may be skipped, but the last pair
-    of a name agrees with `Client.newest`. It fails over, and raises, as `Watch` does.
+    Values in between may be skipped, but the last pair of a name agrees with `Client.newest`. It fails over,
+    and raises, as `Watch` does.
     """
 
     def __init__(
