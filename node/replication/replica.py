@@ -83,9 +83,7 @@ class StoreReplica:
         return [digest for digest in digests if digest not in bulk]
 
     def urgent_after(self, seq: int, count_max: int) -> tuple[list[bytes], int]:
-        try:
-            arrived = self.reader.candidates(seq, self.wall_ms(), count_max)
-        except StoreUnreadable:  # Alarms stay in memory.
-            arrived = self.reader.candidates(seq, self.wall_ms(), count_max, disk_prefixes=())
+        # Only bulk is ever evicted, so no row needs to be read.
+        arrived = self.reader.candidates(seq, self.wall_ms(), count_max, disk_prefixes=())
         last_seq = arrived[-1][0] if arrived else seq
         return [record.digest for _, record in arrived if not is_bulk(record)], last_seq

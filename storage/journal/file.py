@@ -23,6 +23,7 @@ import contextlib
 import os
 import shutil
 import sqlite3
+import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import accumulate, islice
 from pathlib import Path
@@ -68,6 +69,9 @@ _LOG_PAGES = 500
 
 # SQLite's own checkpoints never wait for a reader, so a long listing could let the WAL grow without end.
 LOG_BYTES_MAX = 16 * 1024 * 1024
+
+# How long one connection waits for a lock of the other.
+_BUSY_MS = 1_000
 
 # Larger transactions save no time per record (measured).
 TRANSACTION_RECORDS_MAX = 1_000
@@ -156,7 +160,7 @@ class JournalFile:
         query = "SELECT * FROM record WHERE key >= ? AND key < ? ORDER BY key"
         if newest_first:
             query += " DESC"
-        cursor = self._connection.execute(query, (begin, end))
+        cursor = self._select(query, (begin, end))
         # Otherwise SQLite keeps the file open. If a new journal then replaces this one, SQLite could delete
         # the write-ahead log of the new one.
         with contextlib.closing(cursor):
@@ -164,9 +168,13 @@ class JournalFile:
                 yield self._verified(row)
 
     def lookup(self, keys: Iterable[bytes]) -> Generator[Record | None]:
-        """Yield the record for each row key, or None if its row is missing or damaged.
+        """Yield the record for each row key, or None if its row is damaged.
 
         Rows are read as they are consumed. A caller that stops early must close the generator.
+
+        Raises:
+            JournalDamaged: a row was not found. It may be intact, because one damaged key misleads the
+                searches for many others.
         """
         rest = iter(keys)
         while some := list(islice(rest, LOOKUP_KEYS)):
@@ -174,10 +182,10 @@ class JournalFile:
             # keys (https://www.sqlite.org/optoverview.html#order_of_tables_in_a_join).
             values = ",".join(["(?)"] * len(some))
             query = f"SELECT record.* FROM (VALUES {values}) LEFT JOIN record ON key = column1"  # noqa: S608
-            with contextlib.closing(self._connection.execute(query, some)) as cursor:
+            with contextlib.closing(self._select(query, some)) as cursor:
                 for key, row in zip(some, cursor, strict=False):
-                    if row[0] is not None and row[0] != key:
-                        raise JournalDamaged("the saved records are not in the right order")
+                    if row[0] != key:
+                        raise JournalDamaged("a saved record cannot be found, so the file is damaged")
                     yield self._verified(row)
 
     def places(self, keys: Sequence[bytes]) -> list[int | None]:
@@ -210,7 +218,7 @@ class JournalFile:
     def records_under(self, prefix: str, end: bytes) -> Generator[Record]:
         """Yield the undamaged records with this ASCII prefix of the id, and a row key below `end`."""
         query = "SELECT * FROM record WHERE key < ? AND substr(id, 1, ?) = ?"
-        cursor = self._connection.execute(query, (end, len(prefix), prefix.encode()))
+        cursor = self._select(query, (end, len(prefix), prefix.encode()))
         with contextlib.closing(cursor):
             yield from (record for record in map(self._verified, cursor) if record is not None)
 
@@ -270,9 +278,20 @@ class JournalFile:
 
     def empty_log(self) -> None:
         """Truncate the WAL, which may still hold deleted texts. Takes 0.4 to 2 ms. Raises sqlite3.Error."""
-        ((is_busy, _, _),) = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
-        if is_busy:
-            raise sqlite3.OperationalError("the write-ahead log is still being read")
+        # SQLite's own waiting needs a moment without any read, which a listing on a slow disk rarely leaves.
+        # Separate attempts succeed within two reads, because a read that begins later is not in their way.
+        connection, end_s = self._connection, time.monotonic() + _BUSY_MS / 1000
+        connection.execute("PRAGMA busy_timeout = 0").fetchall()
+        try:
+            while True:
+                ((is_busy, _, _),) = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+                if not is_busy:
+                    return
+                if time.monotonic() > end_s:
+                    raise sqlite3.OperationalError("the write-ahead log is still being read")
+                time.sleep(0.001)
+        finally:
+            connection.execute(f"PRAGMA busy_timeout = {_BUSY_MS}").fetchall()
 
     def close(self) -> None:
         if self._open is not None:
@@ -280,6 +299,12 @@ class JournalFile:
             with contextlib.suppress(sqlite3.Error):
                 self._open.close()
             self._open = None
+
+    def _select(self, query: str, values: Sequence[bytes | int]) -> sqlite3.Cursor:
+        try:
+            return self._connection.execute(query, values)
+        except UnicodeDecodeError as error:
+            raise JournalDamaged("the name of a column is damaged") from error
 
     def _verified(self, row: tuple[bytes, ...]) -> Record | None:
         """Return None if the row is damaged. In schema version 1 it has no label."""
@@ -366,7 +391,9 @@ def _connect(path: Path) -> sqlite3.Connection:
     # Without `mode=rw` SQLite would create an empty file if the journal is missing. `Path.as_uri` would
     # turn the server of a UNC path into an authority, which SQLite refuses.
     uri = f"file:{quote(os.fsencode(path), safe='')}?mode=rw&vfs={system.SQLITE_VFS}"
-    connection = sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False, timeout=1.0)
+    connection = sqlite3.connect(
+        uri, uri=True, isolation_level=None, check_same_thread=False, timeout=_BUSY_MS / 1000
+    )
     try:
         connection.execute("PRAGMA writable_schema = ON")  # needed to read a truncated file
         connection.execute("PRAGMA journal_mode = WAL").fetchall()

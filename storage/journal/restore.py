@@ -20,6 +20,7 @@ from storage.journal.named_files import NamedFiles
 from storage.journal.places import ArrivalOrder
 from storage.memory.store import MemoryStore
 from validator import Record, key_bound
+from validator.record import KEY_BYTES
 from validator.series import PLAN_PREFIX
 
 # So much of the expired records is read at the start, each with an allowance for its other fields.
@@ -135,6 +136,8 @@ class Restorer:
                     self._offer(batch)
                 done, last = done + len(records), keys[-1]
                 self._progress(done, total)
+        if done != total:  # A damaged key can make the range begin late or end early.
+            raise JournalDamaged(f"the saved records are damaged: {done} were found instead of {total}")
         for batch in batches(order.rest(), READ_ROWS):
             self._offer(batch)
         self._name_files(file)
@@ -182,7 +185,8 @@ class Restorer:
         oldest_ms = self._wall_ms - self._ttl_ms + 1
         bounds = [key_bound(oldest_ms + self._ttl_ms * n // RESCUE_SLICES) for n in range(RESCUE_SLICES)]
         # One pass from the start also reaches rows that a search misses because a page above them is damaged.
-        yield from self._readable(file.records(self._living_from))
+        # Its bounds lie beyond every key, even a damaged one.
+        yield from self._readable(file.records(b"", b"\xff" * (KEY_BYTES + 1)))
         done = 0
         for begin, end in pairwise([*bounds, b"\xff"]):
             for record in self._readable(file.records(begin, end)):
@@ -195,7 +199,7 @@ class Restorer:
     def _readable(self, rows: Generator[Record | None]) -> Iterator[Record]:
         with suppress(sqlite3.DatabaseError), closing(rows):
             for record in filter(None, rows):
-                if not self._is_over(record):  # A page in a wrong place can also bring expired records.
+                if not self._is_over(record):
                     yield record
                 elif _is_plan(record):
                     self.report.expired_plans.append(record)

@@ -3,10 +3,11 @@
 Reads have a connection of their own, so they never wait for a commit. No statement stays open between two
 calls, so they hold up no checkpoint. A read can fail in two ways:
 
-- Damaged: the row is missing or does not match its digest. The store drops the record.
-- Unreadable: SQLite reports an error. It reports a failing disk like a broken page, so the record may be
-  intact, and the store keeps it. Reading it raises until the row can be read again or a peer has sent a copy.
-  That copy stays in memory, because a broken page cannot be written either. The next start repairs the file.
+- Damaged: the row does not match its digest. The store drops the record.
+- Unreadable: SQLite reports an error, or does not find the row. It reports a failing disk like a broken page,
+  and one damaged key hides many rows. So the record may be intact, and the store keeps it. Reading it raises
+  until the row can be read again or a peer has sent a copy. That copy stays in memory, because a broken page
+  cannot be written either. The next start repairs the file.
 """
 
 import math
@@ -26,6 +27,9 @@ from validator import Record
 
 # A slice ends with the first row that is read after this time.
 SLICE_S = 0.005
+
+# Rows with their own TTL interrupt a scan. It leaves a shorter run to `load`, or slices would be tiny.
+SCAN_ROWS_MIN = 64
 
 # So many unreadable records are remembered, and copies of them are kept up to this size.
 UNREADABLE_MAX = 8_192
@@ -99,7 +103,7 @@ class Rows:
         with suppress(sqlite3.Error), self._file_lock, closing(self._file.records(keys[0])) as rows:
             for key, record in zip(keys, rows, strict=False):
                 if record is None or record.key != key:
-                    break
+                    return records if len(records) >= SCAN_ROWS_MIN else []
                 records.append(record)
                 bytes_left -= len(record.raw) + len(record.label)
                 if bytes_left <= 0 or perf_counter() > end_s:
@@ -130,17 +134,16 @@ class Rows:
         begun_s = perf_counter()
         if not self._unreadable or begun_s < self._retry_s:
             return
-        stubs = list(self._unreadable.values())
         self.close()  # SQLite may have cached a page that was read wrongly.
-        with (
-            suppress(sqlite3.Error),
-            self._file_lock,
-            closing(self._file.lookup(map(row_key, stubs))) as rows,
-        ):
-            for stub, _ in zip(stubs, rows, strict=True):
-                self.forget(stub.key)
-                if perf_counter() > begun_s + SLICE_S:
-                    break
+        for key, stub in list(self._unreadable.items()):
+            try:
+                with self._file_lock:
+                    list(self._file.lookup([row_key(stub)]))
+                self.forget(key)
+            except sqlite3.Error:  # The row goes to the end, so that the others get their turn.
+                self._unreadable[key] = self._unreadable.pop(key)
+            if perf_counter() > begun_s + SLICE_S:
+                break
         self._retry_s = begun_s + (perf_counter() - begun_s) / RETRY_SHARE
 
     def close(self) -> None:

@@ -36,6 +36,9 @@ from validator.series import NOTIFY_PREFIX, follows_from_plan, may_be_alarm
 # forwarding, or alerts would be repeated. The records in the `AlarmRoom` take nothing from this reserve.
 RESERVE_PARTS = 16
 
+# A slice that runs out of time has unpacked its remaining stubs in vain, so it gets no more than these.
+SLICE_STUBS_MAX = 256
+
 _Found = TypeVar("_Found", bound=Entry | None)
 
 
@@ -291,15 +294,17 @@ class MemoryStore:
         return records
 
     def _within(self, entries: Iterable[_Found], bytes_max: int | None) -> list[_Found]:
-        """Return the first entries, up to the one with which the evicted records reach `bytes_max`."""
+        """Return the first entries, up to the one with which the evicted records fill a slice."""
         if bytes_max is None or not self._tables.stubs.count:
             return list(entries)
         taken: list[_Found] = []
+        stubs_left = SLICE_STUBS_MAX
         for entry in entries:
             taken.append(entry)
             if isinstance(entry, Stub):
                 bytes_max -= entry.size_bytes
-                if bytes_max <= 0:
+                stubs_left -= 1
+                if bytes_max <= 0 or not stubs_left:
                     break
         return taken
 

@@ -70,3 +70,13 @@ async def test_a_peer_gets_what_is_in_memory_and_is_not_told_that_the_rest_is_go
         outbox = Outbox(node)
         outbox.serve([record.digest for record in (records[0], tombstone, records[1])])
         assert outbox.next_write() == encode_push([tombstone])
+
+
+async def test_what_a_full_peer_needs_is_found_without_the_disk(tmp_path, store):
+    async with nodes(tmp_path) as start:
+        fill(node := await start(store=store))
+        tombstone = node.retract("other").record
+        evict(store)
+        reads = Reads(store)
+        assert node.urgent_after(0, 10) == ([tombstone.digest], len(IDS) + 1)
+        assert reads.count == 0

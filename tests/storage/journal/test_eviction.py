@@ -23,6 +23,7 @@ from tests.storage.journals import (
     T0,
     TTL_MS,
     add,
+    copy_as_after_a_crash,
     damage,
     evict,
     held,
@@ -179,6 +180,49 @@ def test_a_slice_of_only_damaged_rows_is_not_the_end(store, tmp_path):
     overwrite(tmp_path, b"text 080", b"TEXT 080")
     assert StoreReader(store).page(b"", T0, 1) == [RECORDS[1]]
     assert StoreReader(store).candidates(80, T0, 1) == [(82, RECORDS[81])]
+
+
+@pytest.mark.parametrize("first_bytes", [b"\0\0\0", b"\xff"])
+def test_a_damaged_key_costs_no_other_record(store, tmp_path, first_bytes):
+    """Each search begins at the middle key of the root page, so that key can hide half of the rows."""
+    root_page = (tmp_path / "journal.sqlite").read_bytes()[2 * 8192 : 3 * 8192]
+    in_root = [record for record in RECORDS if record.key in root_page]
+    victim = in_root[(len(in_root) - 1) // 2]
+    overwrite(tmp_path, victim.key, first_bytes)
+    copy_as_after_a_crash(tmp_path, tmp_path / "copy")
+    with closing(open_journal(tmp_path / "copy")) as restarted:
+        assert held(restarted) == [record for record in RECORDS if record != victim]
+        assert restarted.report.damage
+    with pytest.raises(StoreUnreadable, match="a saved record cannot be found"):
+        held(store)
+    for record in RECORDS:
+        store.rows.keep_copy(record)
+    assert held(store) == RECORDS
+
+
+def test_a_damaged_column_name_does_not_stop_expiry(store, tmp_path):
+    overwrite(tmp_path, b"raw BLOB", b"r\xe1w BLOB")
+    with pytest.raises(StoreUnreadable):
+        held(store)
+    store.expire(T0 + 2 * TTL_MS, 1_000)
+    assert store.statistics().records == 0
+
+
+def test_a_row_that_stays_unreadable_does_not_keep_others_from_being_retried(store, tmp_path, monkeypatch):
+    monkeypatch.setattr("storage.journal.rows.SLICE_S", 60)
+    overwrite(tmp_path, RECORDS[7].digest, b"\xff" * 32)
+    with pytest.raises(StoreUnreadable):
+        store.arrivals(0, T0, 100)
+    store.rows.retry()
+    assert store.rows.wanted() == [RECORDS[7].digest]
+
+
+def test_rows_with_their_own_ttl_do_not_shorten_a_slice(tmp_path, monkeypatch):
+    monkeypatch.setattr("storage.journal.rows.SLICE_S", 60)
+    records = [make_record(n, label="ttl: 600\n" if n % 2 else "") for n in range(20)]
+    create_journal(tmp_path / "journal.sqlite", records)
+    with closing(open_journal(tmp_path, limits=NO_MEMORY)) as store:
+        assert StoreReader(store).page(records[-1].key, T0, 100) == records[::2]
 
 
 def test_an_unreadable_disk_gives_errors_and_loses_nothing(store, monkeypatch):
