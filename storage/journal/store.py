@@ -47,7 +47,7 @@ CLEAN_EVERY_S = 60.0
 CACHE_PARTS = 16
 
 # An eviction frees this fraction more than it must, so that single posts share its fixed cost.
-SLACK_PARTS = 512
+SLACK_PARTS = 64
 
 # So many damaged records are remembered until they return. Anti-entropy also fetches the others.
 DAMAGED_MAX = 1_024

@@ -39,14 +39,16 @@ class DigestTable:
             while shards[(number >> 24) % SHARDS].setdefault(number, record) is not record:
                 number += 1
 
-    def remove(self, record: Record) -> None:
-        """Remove a record, which must be present."""
-        shards, number = self._shards, self._hash_of(record.key[8:]) & _NUMBER_MASK
-        while (shard := shards[(number >> 24) % SHARDS])[number].key != record.key:
+    def remove(self, *records: Record) -> None:
+        """Remove records, all of which must be present."""
+        shards, hash_of = self._shards, self._hash_of
+        for record in records:
+            number = hash_of(record.key[8:]) & _NUMBER_MASK
+            while (shard := shards[(number >> 24) % SHARDS])[number].key != record.key:
+                number += 1
+            del shard[number]
+            # Reinsert the rest of the probe run, or `get` would stop at the gap.
             number += 1
-        del shard[number]
-        # Reinsert the rest of the probe run, or `get` would stop at the gap.
-        number += 1
-        while (follower := shards[(number >> 24) % SHARDS].pop(number, None)) is not None:
-            self.add(follower)
-            number += 1
+            while (follower := shards[(number >> 24) % SHARDS].pop(number, None)) is not None:
+                self.add(follower)
+                number += 1

@@ -193,14 +193,14 @@ class Tables:
             bytes_left: stop when `recent_bytes` has fallen to this.
         """
         records: dict[int, Record] = {}
-        for seq, record in self._log.after(0):
-            if seq > seq_max or self.recent_bytes <= bytes_left or len(records) == SEGMENT_STUBS_MAX:
+        for seq, record in islice(self._log.after(0), SEGMENT_STUBS_MAX):
+            if seq > seq_max or self.recent_bytes <= bytes_left:
                 break
             records[seq] = record
             self.recent_bytes -= memory_of(record)
             del self.ids_like(record.id)[record.id]
-            self._by_digest.remove(record)
         if records:
+            self._by_digest.remove(*records.values())
             self._add_stubs(records)
             self._log.remove_until(self.evicted_seq)
         return len(records)
