@@ -184,6 +184,12 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> Parts:
     return Parts(config, log)
 
 
+@pytest.fixture
+def patient_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the clients in this process from taking a node on a busy machine for a frozen one."""
+    monkeypatch.setattr("node.client.health.PROBE_S", 30.0)
+
+
 @pytest.fixture(scope="session")
 def installed(tmp_path_factory: pytest.TempPathFactory) -> Installed:
     """Provide an environment in which Dayfly is installed. All test processes use the same one."""

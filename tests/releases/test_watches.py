@@ -41,6 +41,7 @@ def test_an_earlier_node_serves_both_kinds_of_watch(release, tmp_path):
         assert client.watch(since="10m").next(30).id == "w/1"
 
 
+@pytest.mark.usefixtures("patient_probes")
 def test_a_saved_state_survives_an_upgrade_and_a_downgrade(tmp_path):
     old_code = unpack(tmp_path, "59659068")
 

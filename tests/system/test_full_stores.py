@@ -3,8 +3,9 @@
 import json
 
 from dayfly import Client
-from tests.dayfly.commands import dayfly
-from tests.processes import cluster, wait_until
+from tests.dayfly.commands import ENVIRONMENT, Result, dayfly
+from tests.forked import run_forked
+from tests.processes import ROOT, cluster, wait_until
 
 
 def flood(node, count):
@@ -38,7 +39,9 @@ def test_a_small_node_is_named_by_the_others_and_warns_its_readers():
             assert "warning" not in nas.ask("GET", path).headers
         stale = dayfly("get", "home/door", "--node", pi.url)
         assert (stale.code, "closed" in stale.out, stale.err.count("may be outdated")) == (0, True, 1)
-        fresh = dayfly("get", "home/door", "--node", f"{pi.url},{nas.url}")
+        words = ["get", "home/door", "--node", f"{pi.url},{nas.url}"]
+        patient = {"node.client.health.PROBE_S": 30.0}  # On a busy machine, the nas may answer late.
+        fresh = Result(run_forked(words, input=b"", cwd=ROOT, env=ENVIRONMENT, timeout=60, constants=patient))
         assert ("open" in fresh.out, fresh.err) == (True, "")
 
         reported = pi.ask("PUT", "/v1/series/jobs/a?in=1h&back=back&wait=all", "late")

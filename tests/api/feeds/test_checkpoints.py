@@ -38,8 +38,9 @@ async def read_and_leave(first, second):
     shared = [old(f"a/{hours}", hours) for hours in (5, 4, 3)]
     first.node.admit(shared, "peer")
     second.node.admit([*shared, old("a/late", 12)], "peer")
+    events = await (await first.stream("?since=all&prefix=a/&checkpoint=new")).events(4)
     post(second.node, "x", "a/new")
-    return (await (await first.stream("?since=all&prefix=a/&checkpoint=new")).events(4))[-1]
+    return events[-1]
 
 
 async def test_another_node_sends_only_what_the_reader_lacks():

@@ -41,12 +41,15 @@ class Servers:
     def api(self, subject, **body):
         """Call JetStream's API. Try again until it succeeds, since the servers may be electing a leader."""
         answer = {}
+        # A single server loses no request, and would refuse the repeat of a slow deletion.
+        timeout_s = 30 if len(self.programs) == 1 else 2
 
         def succeeds():
             nonlocal answer
             request = json.dumps(body).encode() if body else b""
             with suppress(nats.errors.Error):
-                answer = json.loads(self.call(lambda nc: nc.request(f"$JS.API.{subject}", request, 2)).data)
+                reply = self.call(lambda nc: nc.request(f"$JS.API.{subject}", request, timeout_s))
+                answer = json.loads(reply.data)
             return answer and "error" not in answer
 
         wait_until(succeeds, f"{subject} succeeds")

@@ -15,6 +15,8 @@ from node.client.trio_client import TrioClient
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import dayfly
 
+pytestmark = pytest.mark.usefixtures("patient_probes")
+
 HELD = "the disk is full; the node holds the record in memory; repeat the request"
 LOCAL = {"not-durable", "store-full", "no-room", "files-off", "no-source", "wrong-clock", "catching-up"}
 LOCAL |= {"busy", "too-many", "bad-host", "unreadable"}

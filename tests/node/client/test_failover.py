@@ -72,12 +72,16 @@ def test_a_thawed_node_skips_abandoned_requests(node):
         assert first.records == 0
 
 
-def test_a_request_that_must_not_run_late_is_not_sent_to_a_frozen_node(node):
-    with lone_node() as first:
+def test_a_request_that_must_not_run_late_is_not_sent_to_a_frozen_node(node, monkeypatch):
+    # If the second node missed its only probe too, the client would stay with the first one.
+    monkeypatch.setattr("node.client.health.PROBE_S", 6.0)
+    with lone_node() as first, ThreadPoolExecutor() as threads:
         Client(first.url).set("kept", "1")
         with frozen(first):
-            Client(first.url, node.url, timeout_s=ENDLESS_S).retract_series("kept")
-            Client(first.url, node.url, timeout_s=ENDLESS_S).send(io.BytesIO(b"x"), id="past-frozen")
+            one, other = (Client(first.url, node.url, timeout_s=ENDLESS_S) for _ in range(2))
+            retracting = threads.submit(one.retract_series, "kept")
+            other.send(io.BytesIO(b"x"), id="past-frozen")
+            retracting.result()
         assert [record.raw for record in Client(first.url).list()] == ["1"]
 
 
@@ -103,6 +107,7 @@ def test_a_node_that_drops_new_connections_is_left(node):
         assert serving(Client(str(hole.getsockname()[1]), node.url, timeout_s=ENDLESS_S)) == node.url
 
 
+@pytest.mark.usefixtures("patient_probes")
 def test_a_slow_node_that_passes_probes_keeps_its_request(node):
     with ThreadPoolExecutor() as threads, mock_node() as slow:
         slow.may_answer.clear()
@@ -117,9 +122,11 @@ def test_a_client_with_one_address_waits_without_a_probe():
         silent.may_answer.clear()
         with pytest.raises(NodeUnreachable, match="timed out"):
             serving(Client(silent.url, timeout_s=QUIET_S + 0.3))
+        wait_until(lambda: silent.requests, "the request has arrived")
         assert (silent.probes, len(silent.requests)) == (0, 1)
 
 
+@pytest.mark.usefixtures("patient_probes")
 def test_a_client_reads_what_a_full_node_could_not_take(node):
     with lone_node("--records-max", "1000") as full:
         assert health(full) == "ok"
@@ -130,6 +137,7 @@ def test_a_client_reads_what_a_full_node_could_not_take(node):
         assert client.get("k/1").raw == Client(full.url, node.url).get("k/1").raw == "x"
 
 
+@pytest.mark.usefixtures("patient_probes")
 def test_an_isolated_node_is_left_unless_it_is_the_last(node):
     with cluster() as c:
         last, dead = c.start(2)
@@ -156,6 +164,7 @@ def test_a_list_goes_on_when_its_node_freezes_between_two_pages(node):
     assert ids == [f"listed/{number}" for number in range(1100)]
 
 
+@pytest.mark.usefixtures("patient_probes")
 def test_calls_avoid_a_node_that_a_watch_has_found_silent(node):
     with lone_node() as first:
         first.post("first", "found/1")

@@ -44,6 +44,7 @@ def test_what_may_have_run_is_not_repeated_without_an_id(error):
 
 
 @pytest.mark.parametrize("status", [408, 429, 500, 521])
+@pytest.mark.usefixtures("patient_probes")
 def test_all_calls_pass_a_proxy_in_trouble(node, status):
     with mock_node(status) as proxy:
         calls = [

@@ -127,7 +127,8 @@ def test_every_watch_ends_on_the_newest_values_after_faults(seed):
                 work(steps)
                 node.start()
             work(10)
-        c.nodes[0].wait_ready()
+        for node in c.nodes:
+            node.wait_ready()
         clients[0].set("flags/last", "lasts")
         clients[0].set("flags/last", "expires", ttl=10)
 

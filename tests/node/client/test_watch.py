@@ -42,12 +42,15 @@ def test_a_watch_begins_at_the_call(node, monkeypatch, clock_error_s):
 
 
 @pytest.mark.parametrize("since", ["now", "all", "100ms"])
-def test_the_first_state_is_a_position(node, since):
+def test_the_first_state_is_a_position(node, monkeypatch, since):
     client = Client(node.url)
     prefix = f"state {since}/"
     state = saved(client.watch(since=since, prefix=prefix).state())
     node.post_batch(["x"] * 1500, prefix)
     time.sleep(0.2)
+    if since == "100ms":
+        # The node counts a time span back from when it reads the request, which may be seconds late.
+        monkeypatch.setattr(time, "time_ns", lambda: int((time.time() + 30) * 1e9))
     state = saved(client.watch(prefix=prefix, resume=state).state())
     with client.watch(prefix=prefix, resume=state) as watch:
         assert [watch.next(30).id for _ in range(1500)] == [f"{prefix}{n}" for n in range(1500)]

@@ -168,6 +168,7 @@ async def test_few_processes_load_apprise_at_once_and_the_service_is_not_blamed_
             nursery.start_soon(send_one)
     assert max(accumulate(1 if sign == "+" else -1 for sign in log.read_text())) <= 2
 
+    (tmp_path / "apprise.py").write_text("import time; time.sleep(60)")
     monkeypatch.setattr(destinations.through_apprise, "START_TIMEOUT_S", 0.1)
     failure = await send(f"json://{receiver.host}/hook")
     assert "Apprise did not start within 0.1 s" in failure.reason
