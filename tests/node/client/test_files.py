@@ -148,6 +148,7 @@ async def test_the_client_for_trio_moves_files(node: NodeProcess) -> None:
 
 
 @pytest.mark.heavy
+@pytest.mark.usefixtures("patient_probes")
 def test_the_next_node_takes_over() -> None:
     """One node keeps no files, one dies in an upload, and one dies in a download."""
     with cluster() as c:
