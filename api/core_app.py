@@ -12,6 +12,7 @@ from api.access.topics import TopicPaths
 from api.errors import Problem, file_problem, internal, unreadable
 from api.http.body import LeanHTTP
 from api.http.exchange import Exchange
+from api.routes.catching_up import warn_while_incomplete
 from eventbus.log import Logger
 from node.core import Core, StoreUnreadable
 from node.schema.file_error import FileError
@@ -23,7 +24,9 @@ def core_app(core: Core) -> QuartTrio:
     """Return an application with only the two routes of the core, for `serve`."""
     app = empty_app()
     app.before_request(partial(require_right, app))
-    app.register_blueprint(core_routes.make_blueprint(core))
+    routes = core_routes.make_blueprint(core)
+    warn_while_incomplete(routes, core)
+    app.register_blueprint(routes)
     add_error_handlers(app, advice="the routes of the core are /postNewData and /listAllRecentData")
     return app
 

@@ -319,7 +319,6 @@ class Core(StoreReplica):
             return None
         writer, report = self._durability.writer, self._durability.report
         set_aside = str(report.damaged_path or "")
-        damaged = self._store.damaged_total if isinstance(self._store, JournalStore) else 0
         return JournalView(
             str(report.path),
             report.restored,
@@ -327,8 +326,13 @@ class Core(StoreReplica):
             writer.trouble,
             set_aside,
             self.reader.trouble,
-            damaged,
+            self.damaged_total,
         )
+
+    @property
+    def damaged_total(self) -> int:
+        """The number of live records that were dropped as damaged since the start."""
+        return self._store.damaged_total if isinstance(self._store, JournalStore) else 0
 
     @property
     def lacks_damaged(self) -> bool:

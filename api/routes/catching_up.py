@@ -4,10 +4,11 @@ A record that the node holds is always served. "Not found" becomes 503 `catching
 they are, for clients that poll, unless the request says `Prefer: caught-up`.
 
 A node that has had no room for records may lack them for a day. It answers all the same, with a warning.
-So does a node that has dropped damaged records.
+So does a node that has dropped damaged records. A list that began without the warning breaks off instead.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
 from functools import wraps
 from typing import ParamSpec
 
@@ -17,9 +18,10 @@ from quart import Blueprint, Response, current_app, request
 from api.access.grant import Need, needs_of
 from api.errors import Problem
 from api.feeds.cursor import Position
+from api.http.body import ListResponse
 from api.http.reply import warning_header
 from api.openapi.declare import TEXT, Parameter
-from node.core import Core
+from node.core import Core, StoreUnreadable
 
 # Outlasts `ALONE_GRACE_S`, so that a lone node that has just started answers late instead of refusing.
 HOLD_S = 3.0
@@ -45,14 +47,34 @@ def warn_while_incomplete(routes: Blueprint, node: Core) -> None:
 
     @routes.after_app_request
     async def warn(response: Response) -> Response:
-        lacks_records = node.cluster.lacks_records or node.lacks_damaged
-        if lacks_records and (response.status_code < 400 or response.status_code == 404):
+        if is_incomplete(node) and (response.status_code < 400 or response.status_code == 404):
             view = current_app.view_functions.get(request.endpoint or "")
             if Need.READ in needs_of(view) and not request.path.startswith(_FROM_REGISTRY):
                 cause = "full" if node.cluster.lacks_records else "damaged"
                 response.headers.add("warning", warning_header(_INCOMPLETE[cause]))
                 response.headers["dayfly-incomplete"] = cause
+        elif isinstance(response, ListResponse):
+            response.pieces = until_damage(node, response.pieces, node.damaged_total)
         return response
+
+
+def is_incomplete(node: Core) -> bool:
+    return node.cluster.lacks_records or node.lacks_damaged
+
+
+async def until_damage(node: Core, pieces: AsyncGenerator[bytes], known: int) -> AsyncGenerator[bytes]:
+    """Yield the pieces of a list. Raise StoreUnreadable once more than `known` records were found damaged.
+
+    It does not matter which reader found the damage, because the store drops the record for all of them.
+    """
+    async with aclosing(pieces):
+        async for piece in pieces:
+            if node.damaged_total > known:
+                break
+            yield piece
+            del piece  # A retracted text must not stay in memory.
+    if node.damaged_total > known:
+        raise StoreUnreadable("a saved record is damaged, so this list may be incomplete")
 
 
 async def require_ready(node: Core) -> None:

@@ -17,6 +17,7 @@ from node.schema.records import ReceivedRecord
 from tests.api.live import live, post
 from tests.api.rawhttp import RawClient
 from tests.contracts.stores import LIMITS, TTL_MS, EvictingStore
+from tests.storage.journals import overwrite, wait_for
 from tests.storage.reads import Reads
 
 NDJSON = "Accept: application/x-ndjson"
@@ -38,7 +39,7 @@ LISTS = [
 async def it(monkeypatch):
     monkeypatch.setattr("node.core.Core.ready", True)
     with closing(EvictingStore(TTL_MS, LIMITS)) as store:
-        async with live(store=store) as running:
+        async with live(store=store, fast=True) as running:
             yield running
 
 
@@ -138,6 +139,55 @@ async def test_a_list_that_fails_halfway_ends_with_the_error_and_breaks_off(it):
                 list(response.items(ReceivedRecord))
 
     await trio.to_thread.run_sync(list_both_ways)
+
+
+def damage(node, id, attributes=None):
+    """Store a record, and change its text on the disk."""
+    node.store.expire(node.wall_ms(), 1)  # The store was opened at another time, and no sweep runs here.
+    node.submit_many([PostedRecord(f"intact{TEXT}", id, None, attributes)])
+    node.retract(node.submit("scratch", TEXT, None).record.id)  # A retraction empties the write-ahead log.
+    path = node.store.report.path
+    wait_for(lambda: b"intact" in path.read_bytes() and not node.store.writer._log_dirty)
+    overwrite(path.parent, b"intact", b"broken")
+
+
+@pytest.mark.parametrize("asked", [("/listAllRecentData",), ("/v1/records", NDJSON), ("/logs/json?poll=1",)])
+async def test_a_list_that_finds_a_damaged_row_breaks_off_and_the_next_one_warns(it, asked):
+    fill(it.node)
+    damage(it.node, "logs/bad")
+    sent = await (await it.get(*asked, "Connection: close")).rest()
+    assert b"disk" in sent[-100:]
+    assert not sent.endswith(b"0\r\n\r\n")
+    again = await get(it, *asked)
+    assert (again.status, again.headers["dayfly-incomplete"]) == (200, "damaged")
+
+
+async def test_a_short_poll_that_finds_a_damaged_row_warns(it):
+    damage(it.node, "logs/bad")
+    assert (await get(it, "/logs/json?poll=1")).headers["dayfly-incomplete"] == "damaged"
+
+
+async def test_a_poll_over_a_websocket_that_finds_a_damaged_row_ends_with_an_error(it):
+    damage(it.node, "logs/bad")
+    code, reason = await (await it.websocket("/logs/ws?poll=1")).closed()
+    assert (code, "damaged" in reason) == (1013, True)
+
+
+async def test_the_client_is_told_of_a_damaged_row_late_in_its_list(it, caplog):
+    fill(it.node)
+    damage(it.node, "logs/bad")
+    with Client(f"http://127.0.0.1:{it.server.port}") as client:
+        await trio.to_thread.run_sync(lambda: list(client.list()))
+    assert "has lost records to a damaged disk" in caplog.text
+
+
+async def test_an_older_value_in_place_of_a_damaged_one_has_the_warning(it):
+    fill(it.node)
+    damage(it.node, "home/bad", {"series": "temp"})
+    await get(it, "/v1/records/home/bad")
+    for target in ("/v1/series/home/temp", "/v1/series", "/home/json?poll=1&since=latest"):
+        answer = await get(it, target)
+        assert (b'"39x' in answer.body, answer.headers.get("dayfly-incomplete")) == (True, "damaged"), target
 
 
 async def test_a_subscriber_of_redis_is_told_of_an_unreadable_disk(it, nursery):

@@ -26,6 +26,7 @@ from api.http.body import ListResponse, Live, LiveResponse
 from api.http.exchange import SendNow
 from api.http.params import Query
 from api.http.reply import Reply
+from api.routes.catching_up import is_incomplete, until_damage
 from api.websockets.listen import send_feed
 from api.websockets.socket import Closed, Socket
 from cluster.pacing import LogLimit
@@ -122,13 +123,16 @@ class TopicFeeds:
     ) -> Reply | Response:
         """Answer for comma-separated `topics`. `last_id` is SSE's Last-Event-ID.
 
-        A Response is a stream, which holds nothing until it is sent.
+        A Response needs no closing if it is never sent.
         """
         wanted = await self._subscribe(topics, form, params, last_id, base_url)
         headers = {"content-type": _TYPES[form], "cache-control": "no-store", "x-accel-buffering": "no"}
         headers["x-content-type-options"] = "nosniff"  # or a page of another site could run it as a script
         if wanted.polls:
-            return _poll_response(wanted, headers)
+            answer = _poll_response(wanted, headers)
+            if isinstance(answer, Reply) and is_incomplete(self._node):
+                return answer.response()  # The fast path leaves a Response to Quart, which adds the warning.
+            return answer
 
         def begin(send_now: SendNow) -> Live:
             reader = self._feeds.open("ntfy", address)
@@ -148,12 +152,13 @@ class TopicFeeds:
         """Raises Problem to refuse the handshake, and Closed to close with a reason."""
         headers = merged((name.decode(), value.decode("latin-1")) for name, value in socket.headers)
         params = NtfyParams(headers, Query(socket.query, merged))
+        damaged_before = self._node.damaged_total
         wanted = await self._subscribe(
             socket.path.split("/")[1], "ws", params, "", self.base_url(socket.scope)
         )
         if wanted.polls:
             await socket.accept()
-            async with aclosing(_stored(wanted)) as pieces:
+            async with aclosing(until_damage(self._node, _stored(wanted), damaged_before)) as pieces:
                 async for frames in pieces:
                     await socket.send(frames)
             raise Closed(NORMAL_END, "")
