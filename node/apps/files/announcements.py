@@ -19,6 +19,7 @@ from node.apps.files.indexes import index_files, read_index, write_index
 from node.apps.files.snapshots import Lookups, take_snapshot
 from node.apps.files.uploads import Uploads
 from node.schema.file_error import FileError
+from storage import StoreUnreadable
 
 _log = Logger("dayfly.files")
 
@@ -73,6 +74,8 @@ class Announcements:
                 return math.inf
         except FileError as error:
             _log.warning(_NOT_RENEWED, folder=file.manifest.message, reason=error.detail)
+        except StoreUnreadable as error:
+            _log.warning(_NOT_RENEWED, folder=file.manifest.message, reason=str(error))
         return self._halfway(file, self._uploads.wall_ms())
 
     async def _renew(self, file: File) -> bool:
