@@ -121,10 +121,6 @@ class Values(Application, AdmissionHooks):
                 newest_ms = max(newest_ms, self._last_ms(history))
         return newest_ms
 
-    def history(self, name: str, before: Rank | None = None, count_max: int | None = None) -> list[Record]:
-        """Return all of `history_slices` at once. Nothing else runs meanwhile."""
-        return [record for records in self.history_slices(name, before, count_max) for record in records]
-
     def history_slices(
         self, name: str, before: Rank | None = None, count_max: int | None = None
     ) -> Iterator[list[Record]]:

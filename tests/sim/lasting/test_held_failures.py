@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.node.apps.values.histories import history_of
 from tests.sim.lasting.cluster import DAY_S, CheckCluster, every
 
 NAME = "jobs/a"
@@ -23,7 +24,7 @@ def fail_in_a_pause(cluster, host, seconds):
 
 
 def texts(host):
-    return [value.raw for value in reversed(host.values.history(NAME))]
+    return [value.raw for value in reversed(history_of(host.values, NAME))]
 
 
 @pytest.mark.parametrize("ends", ["by itself", "by resume"])

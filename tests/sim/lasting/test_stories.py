@@ -6,6 +6,7 @@ import pytest
 
 from node.admission import PostedRecord, PostResult
 from storage import StoreLimits
+from tests.node.apps.values.histories import history_of
 from tests.sim.lasting.cluster import DAY_S, CheckCluster, every
 from tests.sim.lasting.promises import Report
 from tests.sim.later.cluster import HOUR_S
@@ -313,7 +314,7 @@ def test_a_failure_from_before_a_pause_gets_its_recovery():
     for failure in ("still broken", ""):
         cluster.run(1)
         a.plans.report(NAME, check, failure)
-    assert [value.raw for value in a.values.history(NAME)] == [check.back, "broken"]
+    assert [value.raw for value in history_of(a.values, NAME)] == [check.back, "broken"]
 
 
 def test_a_flood_of_resumed_pauses_brings_back_no_retracted_check(monkeypatch):

@@ -12,6 +12,7 @@ from node.apps.values import values as module
 from node.apps.values.values import Values
 from node.names.new_id import new_value_id
 from tests.node.admissions import T0, Replica
+from tests.node.apps.values.histories import history_of
 from validator import ID_BYTES_MAX, Record, sign, write_label
 from validator.series import name_in, name_of, rank_of, value_id
 
@@ -78,7 +79,7 @@ def test_the_index_agrees_with_the_store(steps):
             node.from_peer(*value_id(name, f"p{number % 2}"), node.wall_ms - number * 999, f"peer {number}")
         elif step == "plain":
             node.post_any(name)
-        elif step == "retract" and (history := node.values.history(name)):
+        elif step == "retract" and (history := history_of(node.values, name)):
             node.admission.retract(history[number % len(history)].id, None, node.wall_ms)
         elif step == "wait":
             node.wall_ms += number * 4_000
@@ -93,7 +94,7 @@ def check(node, index):
     assert index.names() == sorted({name_of(r) for r in values if r.label})
     for name in NAMES:
         own = [r for r in values if name_of(r) == name]
-        assert (index.count(name), index.history(name)) == (len(own), own)
+        assert (index.count(name), history_of(index, name)) == (len(own), own)
         last = next((r for r in living if name_of(r) == name), None)
         assert index.newest(name) == (last if last in own else None)
 
@@ -121,7 +122,7 @@ def test_a_look_up_costs_the_same_with_10_and_10_000_older_values(monkeypatch):
         def measure(raw):
             touched.clear()
             assert node.values.newest("home/temp").raw == raw
-            assert len(node.values.history("home/temp", count_max=3)) == 3
+            assert len(history_of(node.values, "home/temp", count_max=3)) == 3
             found.append(len(touched))
 
         node.set("home/temp", "old", count)
@@ -149,4 +150,4 @@ def test_the_store_is_not_asked_for_each_value_that_has_expired_during_a_suspend
     assert (node.values.newest("home/temp"), node.values.newest_ms("home/temp")) == (None, 0)
     assert node.store.by_seqs.call_count + node.store.key_of.call_count <= 1
     node.wall_ms -= 1
-    assert node.values.history("home/temp") == [last]
+    assert history_of(node.values, "home/temp") == [last]

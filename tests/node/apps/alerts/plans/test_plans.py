@@ -13,6 +13,7 @@ from node.apps.alerts.scheduling.results import Scheduled
 from storage import StoreLimits
 from tests.node.admissions import MINUTE_MS, T0, TTL_MS
 from tests.node.apps.alerts.plans.host import ALONE, HOUR_MS, NAME, Host
+from tests.node.apps.values.histories import history_of
 from validator import Record, sign
 
 PEER = Contact(b"p", -1e6, 2**50, 0, answered=True, in_sync=True, compared_s=-1, comparing=False)
@@ -52,7 +53,7 @@ def test_only_a_late_report_says_that_it_is_back():
     for _ in range(2):
         a.tick(1000)
         a.expect()
-    assert [record.raw for record in a.values.history(NAME)] == ["back", "alarm"]
+    assert [record.raw for record in history_of(a.values, NAME)] == ["back", "alarm"]
     assert a.plans.counts() == (1, 0)
 
 
