@@ -7,6 +7,7 @@ from node.apps.alerts.application import AlertsApplication
 from node.apps.files.application import FilesApplication
 from node.apps.files.files import files_mode
 from node.apps.media.videos import Videos
+from node.apps.values.restored import RestoredValues
 from node.apps.values.topic_rows import Topics
 from node.apps.values.values import Values
 from node.core import Core, data_dir_of
@@ -20,7 +21,10 @@ __all__ = ["Node", "system_clock"]
 
 
 class Node(Core):
-    """One member of the cluster, with values, alerts, files and videos. `Core` describes the arguments."""
+    """One member of the cluster, with values, alerts, files and videos.
+
+    `restored` is the listener with which `store` was opened, if any. `Core` describes the other arguments.
+    """
 
     def __init__(
         self,
@@ -28,12 +32,16 @@ class Node(Core):
         clock: Callable[[], Now] = system_clock,
         store: Store | None = None,
         validators: Iterable[Validator] = (),
+        *,
+        restored: RestoredValues | None = None,
     ) -> None:
         blob_store = BlobStore(data_dir_of(config, store), config.files_max)
         keeps_files = files_mode(config, blob_store) != "off"
         super().__init__(config, clock, store, validators, keeps_files=keeps_files)
 
-        self.series = self.add(Values(self.store, self.bus, self.admission, self.wall_ms, config.ttl_ms))
+        self.series = self.add(
+            Values(self.store, self.bus, self.admission, self.wall_ms, config.ttl_ms, restored)
+        )
         self.topics = self.add(Topics(self, self.series))
 
         alerts = self.add(AlertsApplication(self, self.series)).alerts

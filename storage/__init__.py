@@ -8,6 +8,7 @@ from storage.base import (
     IdTaken,
     Inserted,
     Kind,
+    RestoreListener,
     Store,
     StoreFull,
     StoreLimits,
@@ -43,6 +44,7 @@ __all__ = [
     "Kind",
     "MemoryStore",
     "OnProgress",
+    "RestoreListener",
     "Store",
     "StoreFull",
     "StoreLimits",
@@ -65,10 +67,11 @@ def open_store(
     data_dir: Path | None = None,
     wall_ms: int = 0,
     progress: OnProgress = lambda done, total: None,
+    listener: RestoreListener | None = None,
 ) -> MemoryStore | JournalStore:
     """Return a `MemoryStore`, or with `data_dir` a `JournalStore` loaded from that directory.
 
-    `wall_ms` and `progress` matter only with `data_dir`.
+    `wall_ms`, `progress` and `listener` matter only with `data_dir`.
 
     Raises:
         ValueError: `ttl_ms` is less than 1.
@@ -76,4 +79,4 @@ def open_store(
     """
     if data_dir is None:
         return MemoryStore(ttl_ms, limits)
-    return JournalStore(ttl_ms, limits, DataDir(data_dir), wall_ms, progress)
+    return JournalStore(ttl_ms, limits, DataDir(data_dir), wall_ms, progress, listener)

@@ -8,7 +8,7 @@ No method is async, so nothing happens between a check and an insertion. The cal
 `wall_ms`, in Unix milliseconds. `get`, `by_digest`, `page` and `arrivals` may raise `StoreUnreadable`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal, Protocol
 
@@ -68,6 +68,19 @@ class HolderUnreadable(StoreFull):
     def __init__(self, error: StoreUnreadable) -> None:
         super().__init__("journal", 0)
         self.args = error.args
+
+
+class RestoreListener(Protocol):
+    """Follows a store while its journal loads. Afterwards, most records may be only on the disk."""
+
+    def add(self, records: Mapping[int, Record]) -> None:
+        """Take loaded records, by sequence number."""
+
+    def discard(self, record: Record) -> None:
+        """Forget a record that has lost its id to a later row."""
+
+    def clear(self) -> None:
+        """Forget all records, because the loading begins, or begins again after a repair."""
 
 
 @dataclass(frozen=True, slots=True)

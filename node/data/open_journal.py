@@ -14,6 +14,7 @@ from storage import (
     READ_BYTES,
     JournalReport,
     JournalStore,
+    RestoreListener,
     StoreLimits,
     StoreUnreadable,
     StoreUnusable,
@@ -33,7 +34,9 @@ GIVE_UP_S = 4.5
 PROGRESS_EVERY_S = 2.0
 
 
-async def open_journal(config: Config, data_dir: Path, wall_ms: int) -> JournalStore:
+async def open_journal(
+    config: Config, data_dir: Path, wall_ms: int, listener: RestoreListener | None = None
+) -> JournalStore:
     """Load the journal into a new store, in about ten seconds per million records.
 
     Raises:
@@ -44,7 +47,7 @@ async def open_journal(config: Config, data_dir: Path, wall_ms: int) -> JournalS
     limits = StoreLimits(config.records_max, config.bytes_max, config.record_memory)
     progress = RestoreProgress(data_dir, "reading the journal")
     store = await trio.to_thread.run_sync(
-        open_store, config.ttl_ms, limits, data_dir, wall_ms, progress, abandon_on_cancel=True
+        open_store, config.ttl_ms, limits, data_dir, wall_ms, progress, listener, abandon_on_cancel=True
     )
     assert isinstance(store, JournalStore)  # always, if `open_store` gets a directory
     _log_report(store.report, progress.seconds)

@@ -22,7 +22,7 @@ import time
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import contextmanager
 
-from storage.base import IdTaken, StoreFull, StoreLimits, StoreUnreadable
+from storage.base import IdTaken, RestoreListener, StoreFull, StoreLimits, StoreUnreadable
 from storage.data_dir import DataDir
 from storage.durability import Durability, JournalReport
 from storage.journal.file import Ending, JournalFile, row_key
@@ -80,9 +80,11 @@ class JournalStore(MemoryStore):
         directory: DataDir,
         wall_ms: int,
         progress: OnProgress = lambda done, total: None,
+        listener: RestoreListener | None = None,
     ) -> None:
         self._directory = directory
         self._progress = progress
+        self._listener = listener  # only while the journal is read
         self._writer: JournalWriter | None = None  # no writer while the journal is read
         self._replaced: list[bytes] = []  # row keys
         self._lost: list[Stub] = []  # removed unread, but not yet returned by `take_lost`
@@ -105,6 +107,7 @@ class JournalStore(MemoryStore):
             self._reading.close()
             directory.release()
             raise
+        self._listener = None
         self._tables.evicts_at_once = False
         self.report: JournalReport = restorer.report
         # These rows are not in the store, but a tombstone must erase their texts all the same.
@@ -220,6 +223,8 @@ class JournalStore(MemoryStore):
 
     def _clear(self) -> None:
         super()._clear()
+        if self._listener is not None:
+            self._listener.clear()
         self._reading.close()
         self._replaced.clear()
         cache_bytes = self._limits.memory_bytes // CACHE_PARTS
@@ -290,9 +295,13 @@ class JournalStore(MemoryStore):
         super()._ensure_capacity(record, loser, wall_ms)
         if loser is not None:
             self._replaced.append(row_key(loser))
+            if self._listener is not None:
+                self._listener.discard(loser)
 
     def _insert(self, run: Mapping[int, Record], run_bytes: int) -> None:
         super()._insert(run, run_bytes)
+        if self._listener is not None:
+            self._listener.add(run)
         if self._writer is not None and run:
             may_wait = _may_wait if self._from_peer else _own_may_wait
             self._writer.add(run, defer=all(map(may_wait, run.values())))

@@ -14,6 +14,7 @@ from dayfly.cli.running.control import Control
 from dayfly.cli.running.listeners import StartError, start_listeners
 from eventbus.log import Logger
 from node.apps.alerts.notify.driver import finish
+from node.apps.values.restored import RestoredValues
 from node.data.open_journal import close_journal, open_journal
 from node.node import Node, system_clock
 from node.process.memory import memory_limit, memory_shortage
@@ -63,19 +64,22 @@ async def serve(config: Config, host: Host, validators: Sequence[Validator] = ()
     if shortage := memory_shortage(config, memory_limit()):
         _log.warning(f"{shortage.found}; {shortage.fix}")
     store = None
+    restored = RestoredValues()
     if config.data_dir is not None:
-        store = await _open_journal(config, config.data_dir, host.stopping)
+        store = await _open_journal(config, config.data_dir, restored, host.stopping)
         if store is None:
             return
     stop_by_s: float | None = None
     try:
-        stop_by_s = await _run(Node(config, store=store, validators=validators), host)
+        stop_by_s = await _run(Node(config, store=store, validators=validators, restored=restored), host)
     finally:
         if store is not None:
             await close_journal(store, (stop_by_s or trio.current_time() + NODE_STOP_S) + JOURNAL_CLOSE_S)
 
 
-async def _open_journal(config: Config, data_dir: Path, stopping: trio.Event) -> JournalStore | None:
+async def _open_journal(
+    config: Config, data_dir: Path, restored: RestoredValues, stopping: trio.Event
+) -> JournalStore | None:
     """Return None if `stopping` is set while the records load."""
     store: JournalStore | None = None
     async with trio.open_nursery() as nursery:
@@ -86,7 +90,7 @@ async def _open_journal(config: Config, data_dir: Path, stopping: trio.Event) ->
 
         nursery.start_soon(cancel)
         try:
-            store = await open_journal(config, data_dir, system_clock().wall_ms)
+            store = await open_journal(config, data_dir, system_clock().wall_ms, restored)
         except StoreUnusable as error:
             raise StartError(str(error)) from None
         nursery.cancel_scope.cancel()

@@ -20,6 +20,7 @@ from node.application import Application
 from node.apps.reading import if_readable
 from node.apps.values.history import FILE, NOTICE, PLANNED, Entry, History
 from node.apps.values.number import number_in
+from node.apps.values.restored import Members, RestoredValues, members_for, read_values
 from node.names.sorted_names import SortedNames
 from storage import Store, StoreReader
 from storage.sums import TIME_BYTES
@@ -28,14 +29,8 @@ from validator.series import Rank, ending_of, has_series, is_notice, name_of, ra
 
 __all__ = ["Values", "name_of", "rank_of"]
 
-# The store looks up all the records that are asked for, even if a slice then reads only a few from the disk.
-_LOAD_RECORDS = 128
-
 # Entries that are read or checked before other tasks get a turn.
 SLICE_VALUES = 500
-
-# By name. No history is empty.
-_Members = dict[str, History]
 
 
 class ValueHooks(Protocol):
@@ -57,6 +52,7 @@ class Values(Application, AdmissionHooks):
         admission: Admission,
         wall_ms: Callable[[], int],
         ttl_ms: int,
+        restored: RestoredValues | None = None,
     ) -> None:
         self._hooks: list[ValueHooks] = []
         self._store = store
@@ -65,11 +61,11 @@ class Values(Application, AdmissionHooks):
         self._ttl_ms = ttl_ms
         self._has_lost = False  # whether a record was lost since `_pruning` began
         self._pruning: Iterator[int] = iter(())
-        self._values: _Members = {}
-        self._deletes: _Members = {}  # records with `ends: delete`
-        self._names = SortedNames()  # the keys of `_values`
-        self._numeric = SortedNames()  # those of them that have had a number
-        self._load()
+        restored = restored or read_values(self._reader)
+        self._values = restored.values
+        self._deletes = restored.deletes
+        self._names = SortedNames(self._values)
+        self._numeric = SortedNames(restored.numeric & self._values.keys())  # those that have had a number
         bus.listen(self._on_events, self.part, first=True)
         admission.add_hooks(self, self.part)
 
@@ -208,7 +204,7 @@ class Values(Application, AdmissionHooks):
     def _lives(self, record: Record) -> bool:
         return record.ends_at(self._ttl_ms) > self._wall_ms() and self._store.has(record.digest)
 
-    def _last(self, members: _Members, name: str) -> Record | None:
+    def _last(self, members: Members, name: str) -> Record | None:
         """Return the living record of this name with the highest rank."""
         history = members.get(name)
         if history is None:
@@ -257,25 +253,6 @@ class Values(Application, AdmissionHooks):
         _, _, seq, _ = entry
         return self._reader.key_of(seq) is None
 
-    def _load(self) -> None:
-        numeric = set[str]()
-        seq = 0
-        # Asking for time 0 also yields the expired records that the sweep has not removed. The index needs
-        # them, because a clock that is set back revives them.
-        while arrived := self._reader.candidates(seq, 0, _LOAD_RECORDS, kinds=("series",)):
-            for seq, record in arrived:
-                members = self._members_for(record)
-                if members is None:
-                    continue
-                name = name_of(record)
-                if name not in members:
-                    members[name] = History()
-                members[name].add(seq, record)
-                if members is self._values and name not in numeric and number_in(record.raw):
-                    numeric.add(name)
-        self._names = SortedNames(self._values)
-        self._numeric = SortedNames(numeric)
-
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
             if type(event) is RecordStored:
@@ -316,17 +293,8 @@ class Values(Application, AdmissionHooks):
                     before = entries[-1][:2]
                     yield len(entries)
 
-    def _members_for(self, record: Record) -> _Members | None:
-        """Return the table in which a record is indexed, or None if it is in neither."""
-        if not has_series(record) or is_hidden(record):
-            return None
-        ending = ending_of(record)
-        if ending == "clear":
-            return None
-        return self._deletes if ending == "delete" else self._values
-
     def _add(self, seq: int, record: Record) -> None:
-        members = self._members_for(record)
+        members = members_for(record, self._values, self._deletes)
         # A later record of the same frame may have replaced it already.
         if members is None or not self._store.has(record.digest):
             return
@@ -349,11 +317,11 @@ class Values(Application, AdmissionHooks):
         self._discard(record)
 
     def _discard(self, record: Record) -> None:
-        members = self._members_for(record)
+        members = members_for(record, self._values, self._deletes)
         if members is not None:
             self._remove(members, name_of(record), rank_of(record))
 
-    def _remove(self, members: _Members, name: str, rank: Rank) -> None:
+    def _remove(self, members: Members, name: str, rank: Rank) -> None:
         history = members.get(name)
         if history is None:
             return
