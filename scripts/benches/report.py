@@ -108,12 +108,14 @@ def _table(bench: str, cases: list[Case]) -> Table:
     table.add_column("figure", no_wrap=True)
     for case in cases:
         table.add_column(case.name)
-    for figure in cases[0].rounds[0]:
+    for figure in dict.fromkeys(figure for case in cases for figure in case.rounds[0]):
         table.add_row(figure, *(_cell(case, figure) for case in cases))
     return table
 
 
 def _cell(case: Case, figure: str) -> str:
+    if figure not in case.rounds[0]:
+        return ""
     text = number(case.median(figure))
     values = [r[figure] for r in case.rounds]
     if len(values) > 1:

@@ -291,3 +291,10 @@ def test_a_compared_figure_is_told_as_a_ratio_too(capsys: pytest.CaptureFixture[
 def test_the_table_shows_the_median_and_the_range(capsys: pytest.CaptureFixture[str]) -> None:
     run_cases("test", cases(9.0, 1.0, 2.0), rounds=3, as_json=False)
     assert "2 (1 to 9)" in capsys.readouterr().out
+
+
+def test_the_table_shows_figures_that_only_some_cases_have(capsys: pytest.CaptureFixture[str]) -> None:
+    run_cases("test", [*cases(9.0), Case("other", lambda step: {"size_mb": 7})], rounds=1, as_json=False)
+    rows = [line.split() for line in capsys.readouterr().out.splitlines()]
+    assert ["span_ms", "9"] in rows
+    assert ["size_mb", "7"] in rows

@@ -22,7 +22,7 @@ from scripts.benches.day.records import SMALL_BUDGET, Shape, fill
 from scripts.benches.machine import rss_mb
 from scripts.benches.nodes import connect, expect, listening
 from scripts.benches.report import Case, Figures, Step
-from tests.processes import free_port
+from tests.processes import NodeProcess, free_port
 
 # Large records are fewer, so that their texts have no more than this in all.
 TEXT_BYTES_MAX = 200_000_000
@@ -33,6 +33,7 @@ SETTLE_S = 1.0
 JETSTREAM_SETTLE_S = 6.0
 DAY_NS = 86_400 * 10**9
 
+DASHBOARD_EVERY_RECORDS = 20_000
 DASHBOARD_PATHS = (
     "/v1/status",
     "/v1/topics",
@@ -90,13 +91,18 @@ def _node(
             threading.Thread(target=lambda: sum(1 for _ in watch), daemon=True).start()
 
         def post(shape: Shape, numbers: range) -> None:
-            fill(node.port, shape, numbers)
-            if has_dashboard:
-                for path in [*DASHBOARD_PATHS, *(["/v1/plots/home/0"] if shape.is_value else [])]:
-                    if (answer := node.ask("GET", path)).status != 200:
-                        raise AssertionError(f"{path} has failed: {answer.body[:200]!r}")
+            for start in range(0, len(numbers), DASHBOARD_EVERY_RECORDS):
+                fill(node.port, shape, numbers[start : start + DASHBOARD_EVERY_RECORDS])
+                if has_dashboard:
+                    _ask_as_dashboard(node, shape)
 
         yield Server(node.pid, folder, post)
+
+
+def _ask_as_dashboard(node: NodeProcess, shape: Shape) -> None:
+    for path in [*DASHBOARD_PATHS, *(["/v1/plots/home/0"] if shape.is_value else [])]:
+        if (answer := node.ask("GET", path)).status != 200:
+            raise AssertionError(f"{path} has failed: {answer.body[:200]!r}")
 
 
 @contextmanager

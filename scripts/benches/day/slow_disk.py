@@ -36,7 +36,7 @@ def measure_slow_disk(shape: Shape, records: int, step: Step) -> Figures:
         slow, witness, _ = made.nodes
         fill(slow.port, shape, range(records))
         wait_until(lambda: all(node.records >= records for node in made.nodes), "all nodes hold all records")
-        cursor = witness.get("/v1/records?since=now")["cursor"]
+        cursor = witness.get("/v1/records?since=now")["next"]
         dropped = _links_dropped(made.nodes)
         _drop_from_cache(Path(folder, "0"))
 
