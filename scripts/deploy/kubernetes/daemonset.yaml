@@ -39,7 +39,7 @@ spec:
             - {name: DAYFLY_KEY_FILE, value: /run/secrets/dayfly/cluster.key}
             # Without this line, every pod can read and post. With it, clients need tokens.
             # - {name: DAYFLY_PRIVATE, value: "true"}
-            # With this limit, records and files fit into 2 GiB. For larger files, raise it and the disk.
+            # With this limit, records and files usually fit into 2 GiB. For larger files, raise it and the disk.
             - {name: DAYFLY_FILES_MAX, value: 1GiB}
             - name: NAMESPACE
               valueFrom:
