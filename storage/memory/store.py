@@ -359,9 +359,8 @@ class MemoryStore:
 
     def _capacity_left(self) -> tuple[int, int]:
         """Return (records, bytes)."""
-        return self._limits.records_max - len(
-            self._tables.keys
-        ), self._limits.bytes_max - self._tables.size_bytes
+        limits, tables = self._limits, self._tables
+        return limits.records_max - len(tables.keys), limits.bytes_max - tables.size_bytes
 
     def _ensure_capacity(self, record: Record, loser: Record | None, wall_ms: int) -> None:
         """Remove expired records until `record` fits, or raise `StoreFull`."""
