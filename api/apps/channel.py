@@ -24,6 +24,8 @@ from node.schema.channel import ChannelStatistics
 from validator import Record
 from validator.series import is_planned
 
+_PART: Final = "channels"
+
 # Topics take turns, so that a flood in one delays no other.
 TOPICS_WAITING_MAX: Final = 1_000
 REQUESTS_PER_TOPIC_MAX: Final = 100
@@ -98,7 +100,7 @@ class Channel:
         self._unclaimed: list[Record] = []
         self._to_claim = Wakeup()
         self._logged = LogLimit()
-        node.bus.listen(self._on_events, "channels")
+        node.bus.listen(self._on_events, _PART)
 
     async def run(self, stopped: trio.Event) -> None:
         async with trio.open_nursery() as nursery:
@@ -146,8 +148,9 @@ class Channel:
         await trio.sleep(min(turn, TURNS_MAX) * TURN_S)
         for record in records:
             for target in self._targets:
-                if node.plans.claim(record, target):
-                    self._add(target, record)
+                with node.bus.guard.catching(_PART):
+                    if node.plans.claim(record, target):
+                        self._add(target, record)
             self._counts.waiting -= 1
             await trio.lowlevel.checkpoint()
 
@@ -186,6 +189,9 @@ class Channel:
             return Failure(f"its certificate is not trusted ({why_untrusted(error)})", final=True)
         except (OSError, ValueError, http.client.HTTPException) as error:
             return Failure(getattr(error, "strerror", None) or "no valid answer")
+        except Exception as error:  # A bug must not end the node.
+            self._node.bus.guard.note_failure(_PART, error)
+            return Failure("the node has an internal error", final=True)
         if failure is None:
             if self._counts.error:
                 _log.info(self._wording.recovered, **self._where)
