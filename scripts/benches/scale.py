@@ -95,6 +95,7 @@ def scale_stages(count: int, mesh_max: int, posts: int, step: Step) -> Iterator[
 
 
 def _is_up(node: NodeProcess) -> bool:
+    assert node.process.poll() is None, f"a node has ended: {node.log.read_text()}"
     return listens(node.port) and node.ask("GET", "/healthz").status == 200
 
 

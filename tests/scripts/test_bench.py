@@ -103,9 +103,12 @@ def test_fanout_tells_what_a_delivery_costs() -> None:
 
 @pytest.mark.heavy
 @needs_namespace
+@pytest.mark.timeout(300)
 def test_scale_forms_a_cluster_and_kills_a_part() -> None:
     """The measurement fails unless every survivor gets every record."""
-    figures = medians(bench("scale", "--nodes=5", "--mesh-max=3", "--posts=2", "--json"))["5 nodes"]
+    figures = medians(bench("scale", "--nodes=5", "--mesh-max=4", "--posts=2", "--json", timeout_s=280))[
+        "5 nodes"
+    ]
     assert figures["killed"] == 2
     assert figures["copies_per_node"] >= 1
     assert figures["idle_bytes_per_s"] > 0

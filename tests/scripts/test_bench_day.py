@@ -32,9 +32,11 @@ def test_a_refused_record_or_a_short_listing_fails_the_measurement():
 
 
 @pytest.mark.heavy
+@pytest.mark.timeout(300)
 def test_memory_counts_a_further_text_where_each_server_keeps_it():
     need("redis-server", "nats-server")
-    cases = medians(bench("day", "--only=memory", "--shape=10KB", "--records=4000", "--others", "--json"))
+    sizes = ("--shape=10KB", "--records=4000")
+    cases = medians(bench("day", "--only=memory", *sizes, "--others", "--json", timeout_s=280))
     for name in ("no disk", "Redis"):
         assert cases[name]["memory_bytes"] == pytest.approx(10_000, rel=0.5)
     for name in ("dayfly", "dashboard", "Redis", "JetStream"):

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from node.settings.values import MESH_NODES_MAX, MESH_NODES_MIN
 from scripts.benches.catchup import measure_catchup
 from scripts.benches.cli.namespaces import enter_namespace, run_on_hosts
 from scripts.benches.idle import measure_idle
@@ -198,7 +199,13 @@ def hub(homes: int, posts: int, **report: Any) -> None:
 
 @bench.command()
 @click.option("--nodes", "count", default=100, show_default=True, type=click.IntRange(3, 500))
-@click.option("--mesh-max", default=8, show_default=True, type=click.IntRange(2), help="Of each node.")
+@click.option(
+    "--mesh-max",
+    default=8,
+    show_default=True,
+    type=click.IntRange(MESH_NODES_MIN, MESH_NODES_MAX),
+    help="Of each node.",
+)
 @click.option("--posts", default=30, show_default=True, type=click.IntRange(1))
 @reported
 def scale(count: int, mesh_max: int, posts: int, **report: Any) -> None:
