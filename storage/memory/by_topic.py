@@ -5,8 +5,8 @@ topics share buckets, and each number carries 8 more bits of its topic's hash, i
 byte runs in C, so a small topic stays fast in the bucket of a huge one.
 
 A program often has one topic, with a few records under `app/flags/` and millions under `app/jobs/`. So each
-number also has a subtag: 8 bits of the hash of its subtopic, which is the id up to its second slash. In all,
-the index takes 10 bytes per record.
+number also has a subtag: 14 bits of the hash of its subtopic, which is the id up to its second slash. In all,
+the index takes 11 bytes per record.
 """
 
 from array import array
@@ -26,8 +26,10 @@ SEGMENT_NUMBERS_MAX = 1024
 _CODE_MASK = 2**30 - 1
 _NO_TOPIC = -1
 
-# A search for the tag `_SUBTAG + n` finds the numbers with the subtag n.
-_SUBTAG = 256
+# A subtag has two bytes. Only the first has its top bit set, so a match never straddles two subtags, and
+# every subtag is greater than every tag.
+_SUBTAG_MIN = 0x8000
+_SUBTAG_MASK = 0x7F7F
 
 
 class SeqList:
@@ -45,9 +47,9 @@ class SeqList:
             if len(tags) < SEGMENT_NUMBERS_MAX:
                 seqs.append(seq)
                 tags.append(tag)
-                subtags.append(subtag)
+                subtags += subtag.to_bytes(2)
                 return
-        self.segments.append((array("Q", (seq,)), bytearray((tag,)), bytearray((subtag,))))
+        self.segments.append((array("Q", (seq,)), bytearray((tag,)), bytearray(subtag.to_bytes(2))))
         self._firsts.append(seq)
 
     def remove(self, seq: int) -> None:
@@ -55,27 +57,32 @@ class SeqList:
         i = bisect_right(self._firsts, seq) - 1
         seqs, tags, subtags = self.segments[i]
         at = bisect_left(seqs, seq)
-        del seqs[at], tags[at], subtags[at]
+        del seqs[at], tags[at], subtags[2 * at : 2 * at + 2]
         if not tags:
             del self.segments[i], self._firsts[i]
         elif not len(tags) % 16:  # an array keeps its memory while it shrinks by single items
             self.segments[i] = seqs[:], tags[:], subtags[:]
 
     def after(self, seq: int, tag: int = 0) -> Iterator[int]:
+        """Yield the numbers above `seq` that have this tag or subtag."""
+        width = 1 if tag < _SUBTAG_MIN else 2
+        wanted = tag.to_bytes(width)
         for i in range(max(bisect_right(self._firsts, seq) - 1, 0), len(self.segments)):
             seqs, tags, subtags = self.segments[i]
-            searched = tags if tag < _SUBTAG else subtags
+            searched = tags if width == 1 else subtags
             at = bisect_right(seqs, seq) - 1 if seqs[0] <= seq else -1
-            while (at := searched.find(tag % _SUBTAG, at + 1)) >= 0:
+            while (at := searched.find(wanted, (at + 1) * width) // width) >= 0:
                 yield seqs[at]
 
     def before(self, seq: int, tag: int = 0) -> Iterator[int]:
-        """Yield the numbers below `seq` that have this tag, highest first."""
+        """Yield the numbers below `seq` that have this tag or subtag, highest first."""
+        width = 1 if tag < _SUBTAG_MIN else 2
+        wanted = tag.to_bytes(width)
         for i in reversed(range(bisect_left(self._firsts, seq))):
             seqs, tags, subtags = self.segments[i]
-            searched = tags if tag < _SUBTAG else subtags
+            searched = tags if width == 1 else subtags
             at = bisect_left(seqs, seq) if seqs[-1] >= seq else len(seqs)
-            while (at := searched.rfind(tag % _SUBTAG, 0, at)) >= 0:
+            while (at := searched.rfind(wanted, 0, at * width) // width) >= 0:
                 yield seqs[at]
 
 
@@ -107,7 +114,7 @@ class TopicIndex:
             if len(tags) < SEGMENT_NUMBERS_MAX:
                 seqs.append(seq)
                 tags.append(code >> 22)
-                subtags.append(subtag)
+                subtags += subtag.to_bytes(2)
             else:
                 buckets[code & mask].append(seq, code >> 22, subtag)
 
@@ -129,12 +136,12 @@ def topic_code(id: str) -> int:
 
 
 def _subtag(id: str) -> int:
-    return hash(id[: id.find("/", id.find("/") + 1) + 1]) % _SUBTAG
+    return hash(id[: id.find("/", id.find("/") + 1) + 1]) & _SUBTAG_MASK | _SUBTAG_MIN
 
 
 def _place(prefix: str) -> tuple[int, int]:
     """Return the bucket to search for a prefix, and the tag to search for."""
     code = topic_code(prefix)
     if prefix.count("/") > 1:
-        return code & (BUCKETS - 1), _SUBTAG + _subtag(prefix)
+        return code & (BUCKETS - 1), _subtag(prefix)
     return code & (BUCKETS - 1), code >> 22

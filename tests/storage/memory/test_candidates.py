@@ -63,11 +63,10 @@ def test_a_small_topic_in_the_bucket_of_a_huge_one_reads_only_its_own(monkeypatc
 
 
 def test_a_small_subtopic_does_not_read_the_rest_of_its_topic():
-    store, small = MemoryStore(TTL_MS), [f"app/flags{n}/" for n in range(8)]
-    ids = [f"app/jobs/{n}" for n in range(300)] + [f"{prefix}dark" for prefix in small]
-    store.add_many([Record.of(id, "x", "", T0) for id in ids], T0)
-    # Hashes differ from run to run, and one subtopic in 256 has the tag of the jobs.
-    assert min(len(store.candidates(0, T0, 999, prefixes=(prefix,))) for prefix in small) <= len(small)
+    store, prefixes = MemoryStore(TTL_MS), [f"app/{n}/" for n in range(1000)]
+    store.add_many([Record.of(f"{prefix}dark", "x", "", T0) for prefix in prefixes], T0)
+    # Hashes differ from run to run. Their collisions add about 60 candidates, or 3,900 with only 8 bits.
+    assert 1000 <= sum(len(store.candidates(0, T0, 20, prefixes=(prefix,))) for prefix in prefixes) < 1300
 
 
 @pytest.mark.parametrize(
