@@ -60,12 +60,10 @@ def first_message(error: BaseException) -> str:
 
 async def serve(config: Config, host: Host, validators: Sequence[Validator] = ()) -> None:
     """Run a node until the host stops it. Raises StartError or KeyFileError, possibly in a group."""
-    # This warning cannot wait for the greeting, because the memory may run out while the journal loads.
-    if shortage := memory_shortage(config, memory_limit()):
-        _log.warning(f"{shortage.found}; {shortage.fix}")
     store = None
     restored = RestoredValues()
     if config.data_dir is not None:
+        _warn_of_memory(config)  # The memory may run out while the journal loads.
         store = await _open_journal(config, config.data_dir, restored, host.stopping)
         if store is None:
             return
@@ -75,6 +73,11 @@ async def serve(config: Config, host: Host, validators: Sequence[Validator] = ()
     finally:
         if store is not None:
             await close_journal(store, (stop_by_s or trio.current_time() + NODE_STOP_S) + JOURNAL_CLOSE_S)
+
+
+def _warn_of_memory(config: Config) -> None:
+    if shortage := memory_shortage(config, memory_limit()):
+        _log.warning(f"{shortage.found}; {shortage.fix}")
 
 
 async def _open_journal(
@@ -105,6 +108,8 @@ async def _run(node: Node, host: Host) -> float:
         http_stopped = await start_listeners(nursery, node, started, host.stopping, control)
         host.before_start(node)
         await _start_node(nursery, node)
+        if node.config.data_dir is None:  # It comes this late so that a refused start prints only its cause.
+            _warn_of_memory(node.config)
         host.after_start(node, nursery)
         started.set()
         await host.stopping.wait()

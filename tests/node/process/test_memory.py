@@ -10,6 +10,7 @@ from node.process.memory import MIB, MemoryLimit, cgroup_limits, memory_shortage
 from node.system import physical_memory_bytes
 from tests.dayfly.commands import dayfly
 from tests.foreign import need
+from tests.processes import cluster
 from tests.system.durable import durable_node, fill_journal, running
 
 DEFAULTS = {"records_max": 1_000_000, "bytes_max": 512 * MIB, "record_memory": 64 * MIB, "data_dir": "data"}
@@ -77,3 +78,12 @@ def test_a_node_warns_before_it_loads_its_journal_and_in_doctor(tmp_path):
         assert finding["found"].endswith("its process (ulimit) has 900 MiB")
         log = node.log.read_text()
         assert log.index(f"{finding['found']}; {finding['fix']}") < log.index("reading the journal")
+
+
+def test_a_node_without_a_disk_warns_too():
+    need("prlimit")
+    with cluster() as nodes:
+        node = nodes.add()
+        node.kill()
+        node.prefix = ("prlimit", f"--data={900 * MIB}")
+        node.start().wait_logged("its process (ulimit) has 900 MiB")
