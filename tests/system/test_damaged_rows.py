@@ -43,6 +43,7 @@ def says(node, words):
 def test_a_changed_text_is_never_served_and_a_peer_repairs_it(tmp_path):
     with node_and_later_peer(tmp_path) as (node, start_peer):
         overwrite(tmp_path / "node", b"350 xxx", b"350 BAD")
+        assert texts(node) is None  # The list that finds the damage has sent its headers without a warning.
         assert texts(node) == TEXTS[:350] + TEXTS[351:]
         node.wait_logged("saved records were damaged")
         wait_until(lambda: says(node, "has damaged records"), "the status names the damage")
