@@ -6,6 +6,7 @@ import time
 from contextlib import contextmanager
 
 import pytest
+import trio
 
 from dayfly import AsyncClient, Client, NodeUnreachable
 from tests.foreign import need
@@ -74,6 +75,9 @@ async def test_a_list_completes_and_a_watch_begins_behind_round_robin(nodes, tmp
         assert sorted(listed) == sorted(IDS)
         assert len({record.id for record in client.list(prefix="r/", last=2100)}) == 2100
         assert sorted([record.id async for record in AsyncClient(url).list(prefix="r/")]) == sorted(IDS)
+        # A burst's time stamps run ahead of the clock, and a watch starts early by one response's delay.
+        newest_s = max(record.time_stamp for record in client.list()) / 1000
+        await trio.sleep(max(newest_s + 5 - time.time(), 0))
         with client.watch() as watch:
             client.post("new")
             assert watch.next(30).raw == "new"
