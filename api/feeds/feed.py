@@ -240,10 +240,12 @@ class ChunkCache:
         last_seq = arrived[-1][0] if arrived else seq
         if len(arrived) == CHUNK_RECORDS or last_seq >= self.newest_seq:
             return arrived
+        if not arrived:
+            return [(self.newest_seq, None)]
         # A read from the disk may have stopped early. If the next record is unreadable, the next chunk fails.
         with suppress(StoreUnreadable):
-            if not arrived or not node.arrivals(last_seq, 1, prefix=prefix, floor_ms=floor_ms):
-                arrived.append((self.newest_seq, None))
+            following = node.arrivals(last_seq, 1, tombstones=True, prefix=prefix, floor_ms=floor_ms)
+            arrived += following or [(self.newest_seq, None)]
         return arrived
 
     def _make(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:
