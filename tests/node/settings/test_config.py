@@ -62,6 +62,7 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "records_max": ("1", "2", "3", 3),
     "connections_max": ("4", "5", "6", 6),
     "bytes_max": ("1MiB", "2MiB", "3MiB", 3 << 20),
+    "record_memory": ("1MiB", "2MiB", "3MiB", 3 << 20),
     "redis": ("1", "0.0.0.0:2", "3", ("127.0.0.1", 3)),
     "files": ("all", "off", "on-demand", "on-demand"),
     "files_max": ("1GiB", "2GB", "3TiB", 3 << 40),

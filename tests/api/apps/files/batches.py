@@ -54,7 +54,7 @@ def running(tmp_path, monkeypatch):
     async def run(files_max="2MiB"):
         given = config(("data_dir", str(tmp_path)), ("files_max", files_max), ("key", KEY), ("encoders", "0"))
         with closing(await open_journal(given, tmp_path, time.time_ns() // 1_000_000)) as store:
-            monkeypatch.setattr("tests.api.live.make_node", lambda **_: Node(given, store=store))
+            monkeypatch.setattr("tests.api.live.make_node", lambda *_, **__: Node(given, store=store))
             async with closed() as live:
                 live.node.serving(["http://127.0.0.1:1"])
                 await eventually(lambda: live.node.ready, 10)
