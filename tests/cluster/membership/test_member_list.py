@@ -198,7 +198,7 @@ def test_facts_do_not_reach_the_store() -> None:
     assert not store.has(digest)
     assert [r.id for r in replica.lookup([digest, record(1).digest])] == [theirs.id, "000001"]
     assert len(replica) == 1
-    assert replica.page(b"", 1000) == [record(1)]
+    assert replica.read_page(b"", 1000) == ([record(1)], False)
 
 
 def test_a_loopback_address_is_published_only_if_no_other_is_known() -> None:
