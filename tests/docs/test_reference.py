@@ -1,8 +1,10 @@
 """The reference pages list every setting, route and error code, with the same defaults as the code."""
 
+import subprocess
+import sys
+
 from api.errors import STATUS_BY_CODE
 from node.settings.table import SETTINGS
-from scripts.reference import pages
 from tests.api.nodes import lone_node
 from tests.processes import ROOT
 
@@ -34,5 +36,10 @@ def test_every_error_code_stands_with_its_status() -> None:
 
 
 def test_the_generated_pages_are_current() -> None:
-    stale = [path.name for path, text in pages().items() if path.read_text() != text]
-    assert stale == [], "run .venv/bin/python scripts/reference.py"
+    """Use a new interpreter: click keeps the help option that another test's context gave a command."""
+    program = (
+        "from scripts.reference import pages\n"
+        "print([path.name for path, text in pages().items() if path.read_text() != text])"
+    )
+    stale = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True)
+    assert stale == "[]\n", "run .venv/bin/python scripts/reference.py"

@@ -14,7 +14,8 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from dayfly.cli.service import command, node_service, texts
+from dayfly.cli.main import cli
+from dayfly.cli.service import node_service, texts
 from dayfly.cli.service.node_service import node_manager, service_settings
 from dayfly.cli.service.texts import Service, ServiceError
 from node.client import Client
@@ -138,7 +139,7 @@ def test_install_enables_lingering_or_warns(tmp_path, monkeypatch, state, said, 
         monkeypatch.setenv(name, value)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(node_service, "install", lambda *_: SimpleNamespace(name="pi", url="http://pi"))
-    done = CliRunner().invoke(command.install, catch_exceptions=False)
+    done = CliRunner().invoke(cli, ["service", "install"], catch_exceptions=False)
     assert (done.exit_code, (tmp_path / "lingers").exists()) == (0, not warned)
     assert said in done.stdout
     assert ("from boot on" in done.stdout) == (not warned)
