@@ -76,11 +76,18 @@ _DEAF = "deaf", "link closed: the peer does not read what this node sends"
 class ClusterService:
     """This node's part in the cluster. The owner runs `run`, and sets `http` once it listens for clients.
 
-    `finished` is set when all links are closed.
+    `finished` is set when all links are closed. While `is_disk_behind()`, a catch-up slows down.
     """
 
     def __init__(
-        self, config: ClusterConfig, node_id: bytes, replica: Replica, bus: EventBus, clock: Callable[[], Now]
+        self,
+        config: ClusterConfig,
+        node_id: bytes,
+        replica: Replica,
+        bus: EventBus,
+        clock: Callable[[], Now],
+        *,
+        is_disk_behind: Callable[[], bool] = lambda: False,
     ) -> None:
         self._config = config
         self._bus = bus
@@ -126,7 +133,7 @@ class ClusterService:
             node_id, self._send_all, self._connector.dial, config.file_rate, self.engine.topology, bus.guard
         )
         self.census = Census(self.engine)
-        self._intake = Intake(self._replica, self.feed, self.data_connections.received)
+        self._intake = Intake(self._replica, self.feed, self.data_connections.received, is_disk_behind)
         self.discovery = Discovery(*config.group or ("", 0), lan=config.lan, codec=self.security.beacons)
 
     @property

@@ -128,7 +128,14 @@ class Core(StoreReplica):
         self.name = config.name or saved_name(data_dir, of_host or new_name(self.id))
         self.data_dir = data_dir
         self.enrolment = enrolment_of(config, data_dir, self.name, self.id.hex()[:16])
-        self.cluster = ClusterService(self._cluster_config(keeps_files), self.id, self, self.bus, clock)
+        self.cluster = ClusterService(
+            self._cluster_config(keeps_files),
+            self.id,
+            self,
+            self.bus,
+            clock,
+            is_disk_behind=self.is_disk_behind,
+        )
         self.tokens = self.cluster.tokens
         if data_dir is not None:
             self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))

@@ -6,6 +6,8 @@ Nothing more is read from the link meanwhile, so TCP applies backpressure and no
 from collections.abc import Callable
 from time import perf_counter
 
+import trio
+
 from cluster.links.frames import let_others_run
 from cluster.links.link import Link
 from cluster.protocol.engine_io import Input, MessageReceived, RecordsReceived
@@ -20,19 +22,24 @@ ADMIT_RECORDS = 128
 # (docs/decisions/0012-turns-and-not-a-rate.md).
 TURN_S = 0.001
 
+# How long one page of a catch-up waits for the disk. The peer's pings and pushes wait behind the page, so
+# this must stay far below the time after which a link counts as silent.
+DISK_WAIT_S_MAX = 0.5
+DISK_POLL_S = 0.01
 
-# There is no limit on records per second, so a single busy link is as fast as possible
-# (docs/decisions/0012-turns-and-not-a-rate.md).
+
 class Intake:
     def __init__(
         self,
         replica: Replica,
         feed: Callable[[Input], None],
         about_files: Callable[[bytes, Have | OpenLine], None],
+        is_disk_behind: Callable[[], bool] = lambda: False,
     ) -> None:
         self._replica = replica
         self._feed = feed
         self._about_files = about_files
+        self._is_disk_behind = is_disk_behind
         self.records_total = 0
 
     async def handle(self, link: Link, messages: list[Message]) -> None:
@@ -41,6 +48,8 @@ class Intake:
             self._feed(MessageReceived(link.peer, None))
         began_s = perf_counter()
         for message in messages:
+            if isinstance(message, Page):
+                await self._wait_for_disk()
             records = len(message.records) if isinstance(message, (Push, Page)) else 1
             for start in range(0, max(records, 1), ADMIT_RECORDS):
                 if perf_counter() - began_s >= TURN_S:
@@ -54,6 +63,12 @@ class Intake:
                     self._about_files(link.peer, message)
                 else:
                     self._feed(MessageReceived(link.peer, message))
+
+    async def _wait_for_disk(self) -> None:
+        """Slow a catch-up to the pace of the disk. An overflow of the write queue would end the catch-up."""
+        with trio.move_on_after(DISK_WAIT_S_MAX):
+            while self._is_disk_behind():  # noqa: ASYNC110 - another thread writes
+                await trio.sleep(DISK_POLL_S)
 
     def _admit(self, link: Link, message: Push | Page, start: int) -> None:
         records = message.records[start : start + ADMIT_RECORDS]

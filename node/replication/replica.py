@@ -24,6 +24,9 @@ class StoreReplica:
     def admit(self, records: Sequence[WireRecord], peer: str) -> Admitted:
         return self.admission.admit(records, peer, self.wall_ms())
 
+    def is_disk_behind(self) -> bool:
+        return isinstance(self._store, JournalStore) and self._store.writer.is_behind
+
     def lookup(self, digests: Sequence[bytes]) -> list[Record]:
         wall_ms = self.wall_ms()
         records: list[Record] = []

@@ -52,6 +52,9 @@ QUEUED_RECORDS_MAX = 200_000
 # Queued texts are shared with the store, so they cost no extra memory.
 QUEUED_CHARS_MAX = 128 * 1024 * 1024
 
+# The writer is behind if its queue holds more than this share of either limit.
+BEHIND_SHARE = 0.1
+
 
 class JournalWriter:
     """Implements `Writer`.
@@ -113,6 +116,12 @@ class JournalWriter:
     def space(self) -> tuple[int, int]:
         """What the queue can still take, as (records, characters)."""
         return QUEUED_RECORDS_MAX - len(self._queue), QUEUED_CHARS_MAX - self._queued_chars
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the disk works, but records arrive faster than it takes them."""
+        share = max(len(self._queue) / QUEUED_RECORDS_MAX, self._queued_chars / QUEUED_CHARS_MAX)
+        return share > BEHIND_SHARE and not self.trouble
 
     @property
     def trouble(self) -> str:
