@@ -87,7 +87,7 @@ class ClusterService:
         bus: EventBus,
         clock: Callable[[], Now],
         *,
-        is_disk_behind: Callable[[], bool] = lambda: False,
+        is_disk_behind: Callable[[], bool],
     ) -> None:
         self._config = config
         self._bus = bus

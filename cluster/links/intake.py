@@ -34,7 +34,7 @@ class Intake:
         replica: Replica,
         feed: Callable[[Input], None],
         about_files: Callable[[bytes, Have | OpenLine], None],
-        is_disk_behind: Callable[[], bool] = lambda: False,
+        is_disk_behind: Callable[[], bool],
     ) -> None:
         self._replica = replica
         self._feed = feed

@@ -26,7 +26,7 @@ BEFORE_S = 3.0
 
 SETTLE_S = 2.0
 POLL_S = 0.02
-TIMEOUT_S = 1800.0
+TIMEOUT_S = 7200.0  # Enough for ten million records on a slow machine.
 
 
 @dataclass

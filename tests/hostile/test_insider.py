@@ -188,7 +188,9 @@ async def test_others_run_after_each_millisecond_of_a_flood(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(other_client)
             await trio.lowlevel.checkpoint()
-            await intake.Intake(SimpleNamespace(admit=admit), feed, feed).handle(link, messages)
+            await intake.Intake(SimpleNamespace(admit=admit), feed, feed, lambda: False).handle(
+                link, messages
+            )
     seen.append(handled)
     assert handled == len(records)
     # A turn is 100 of them, or one step of 128 records. Trio may run a task twice before another's turn.

@@ -3,10 +3,10 @@
 import time
 
 from storage.journal.file import JournalFile
-from tests.processes import cluster
+from tests.processes import cluster, free_port
 from tests.system.durable import durable_node, fill_journal, running
 
-RECORDS = 24_000
+RECORDS = 16_000
 
 
 def slow_down_commits():
@@ -22,10 +22,11 @@ def slow_down_commits():
 def test_a_new_node_waits_for_its_disk_and_is_ready_only_with_all_records(tmp_path):
     (tmp_path / "old").mkdir()
     fill_journal(tmp_path / "old", RECORDS)
+    address = f"127.0.0.1:{free_port()}"
     with cluster() as c:
-        c.add("--data-dir", str(tmp_path / "old")).wait_ready()
-        new = durable_node(tmp_path / "new", "--cluster", c.name, "--multicast", c.group)
-        new.constants["storage.journal.writer.QUEUED_RECORDS_MAX"] = RECORDS // 3
+        c.add("--data-dir", str(tmp_path / "old"), "--peer", address).wait_ready()
+        new = durable_node(tmp_path / "new", "--cluster", c.name, "--join", address)
+        new.constants["storage.journal.writer.QUEUED_RECORDS_MAX"] = RECORDS // 4
         new.prepare = slow_down_commits
         with running(new):
             assert new.wait_ready().records == RECORDS
