@@ -12,10 +12,10 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Literal
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))
@@ -28,7 +28,6 @@ from tests.processes import Cluster, NodeProcess, cluster, use_temporary_state_f
 FOLDER = ROOT / "docs" / "screenshots"
 NAMES = ("laptop", "nas", "raspberry-pi", "web-server")
 SIZES = {"wide": ViewportSize(width=1366, height=768), "narrow": ViewportSize(width=390, height=844)}
-THEMES = ("light", "dark")
 SCALE = 1.5  # sharp on most screens, and under 350 KB
 VALUES = 60
 CHECKS = {
@@ -72,19 +71,18 @@ def main() -> None:
         browser = playwright.chromium.launch(executable_path=chromium, args=["--no-sandbox"])
         for size in SIZES:
             page = open_page(browser, nodes, size)
-            take(page, size, THEMES)
+            take(page, size, "light" if size == "wide" else "dark")
             page.get_by_role("link", name="backups/offsite").click()
             page.wait_for_selector("#runs .plot")
             if size == "wide":
-                take(page, "check", ["light"])
+                take(page, "check", "light")
             page.close()
         browser.close()
 
 
-def take(page: Page, name: str, themes: Sequence[str]) -> None:
-    for theme in themes:
-        page.emulate_media(color_scheme="dark" if theme == "dark" else "light")
-        page.screenshot(path=FOLDER / f"{name}-{theme}.png")
+def take(page: Page, name: str, theme: Literal["light", "dark"]) -> None:
+    page.emulate_media(color_scheme=theme)
+    page.screenshot(path=FOLDER / f"{name}-{theme}.png")
 
 
 class Accept(BaseHTTPRequestHandler):
