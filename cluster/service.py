@@ -86,7 +86,6 @@ class ClusterService:
         replica: Replica,
         bus: EventBus,
         clock: Callable[[], Now],
-        *,
         is_disk_behind: Callable[[], bool],
     ) -> None:
         self._config = config

@@ -129,12 +129,7 @@ class Core(StoreReplica):
         self.data_dir = data_dir
         self.enrolment = enrolment_of(config, data_dir, self.name, self.id.hex()[:16])
         self.cluster = ClusterService(
-            self._cluster_config(keeps_files),
-            self.id,
-            self,
-            self.bus,
-            clock,
-            is_disk_behind=self.is_disk_behind,
+            self._cluster_config(keeps_files), self.id, self, self.bus, clock, self.is_disk_behind
         )
         self.tokens = self.cluster.tokens
         if data_dir is not None:
