@@ -377,6 +377,8 @@ def _fill(path: Path, records: Iterable[Record]) -> None:
         connection.execute("PRAGMA auto_vacuum = INCREMENTAL")
         connection.execute("PRAGMA synchronous = OFF")  # the caller syncs the file at the end
         connection.execute("PRAGMA journal_mode = OFF").fetchall()
+        # Otherwise a page that splits keeps copies of its texts, which a retraction would not erase.
+        connection.execute("PRAGMA secure_delete = ON").fetchall()
         connection.execute(_TABLE)
         _set_version(connection, 1)
         connection.execute("BEGIN")

@@ -2,6 +2,7 @@
 
 import itertools
 import random
+import sqlite3
 import tracemalloc
 from contextlib import closing
 
@@ -141,6 +142,24 @@ def test_a_slice_ends_at_its_bytes_or_its_time_but_the_protocol_reads_all(store,
     assert held(store) == RECORDS
     assert reader.expire(T0 + 2 * TTL_MS, 100) == RECORDS[:1]
     assert store.expire(T0 + 2 * TTL_MS, 100) == RECORDS[1:]
+
+
+def test_a_repair_leaves_no_stray_copy_that_a_retraction_would_miss(tmp_path, monkeypatch):
+    """Debian builds SQLite with `secure_delete` on, which would hide the fault. SQLite's default is off."""
+    connect = sqlite3.connect
+
+    def connect_with_default(*args, **kwargs):
+        connection = connect(*args, **kwargs)
+        connection.execute("PRAGMA secure_delete = OFF").fetchall()
+        return connection
+
+    monkeypatch.setattr(sqlite3, "connect", connect_with_default)
+    path = tmp_path / "journal.sqlite"
+    create_journal(path, RECORDS)
+    damage(path)
+    with closing(open_journal(tmp_path)) as store:
+        assert store.report.damage
+    assert path.read_bytes().count(b"text 007") == 1
 
 
 def test_a_retracted_text_leaves_the_cache_and_the_disk_after_an_unfinished_read(tmp_path, monkeypatch):
