@@ -5,6 +5,7 @@ A rule yields one sentence for each violation in a file. `PLANTED` shows that ev
 
 import ast
 import importlib.metadata
+import re
 import sys
 from collections.abc import Callable, Iterator
 from functools import cache
@@ -257,6 +258,27 @@ def uses_the_locale_encoding(path: str, tree: ast.Module) -> Iterator[str]:
             yield f"calls {name} without encoding= in line {call.lineno}"
 
 
+def repeats_a_group_possessively(path: str, tree: ast.Module) -> Iterator[str]:
+    """Python 3.11.2, which Debian 12 ships, can match `(?:x)*+` wrongly. `(?>x)*+` means the same."""
+    for node in ast.walk(tree):
+        if isinstance(node, ast.JoinedStr):
+            pattern = "".join(part.value for part in node.values if isinstance(part, ast.Constant))
+        elif isinstance(node, ast.Constant) and isinstance(node.value, bytes):
+            pattern = node.value.decode("latin-1")
+        elif isinstance(node, ast.Constant):
+            pattern = str(node.value)
+        else:
+            continue
+        opened: list[str] = []
+        for token in re.findall(r"\\.|\(\?>|\(|\)[*+?]\+|\)", pattern):
+            if token.startswith("("):
+                opened.append(token)
+            elif token.startswith(")") and opened:
+                opening = opened.pop()
+                if opening == "(" and token.endswith("+"):
+                    yield f"the group before {token} in line {node.lineno} must begin with (?>"
+
+
 def is_too_long(path: str, tree: ast.Module) -> Iterator[str]:
     for node in ast.walk(tree):
         if isinstance(node, Function) and (node.end_lineno or 0) - node.lineno >= FUNCTION_LINES_MAX:
@@ -273,6 +295,7 @@ RULES: tuple[Rule, ...] = (
     computes_the_end_of_a_record,
     depends_on_the_platform,
     uses_the_locale_encoding,
+    repeats_a_group_possessively,
     is_too_long,
 )
 
@@ -317,6 +340,8 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (uses_the_locale_encoding, "node/x.py", "path.write_text(text)"),
     (uses_the_locale_encoding, "node/x.py", "path.open('a')"),
     (uses_the_locale_encoding, "node/x.py", "open(path)"),
+    (repeats_a_group_possessively, "api/x.py", "rb'(?:(?!a).)*+'"),
+    (repeats_a_group_possessively, "api/x.py", "rf'(?: {WORD})++'"),
     (is_too_long, "api/x.py", "def f():\n" + "    g()\n" * FUNCTION_LINES_MAX),
 ]
 

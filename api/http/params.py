@@ -71,7 +71,7 @@ _Value = TypeVar("_Value")
 _OPENING, _CLOSING = b"{}"
 # RFC 2047. Blanks between two encoded words are no part of the text.
 _WORD = re.compile(r"=\?([-\w]{1,40})(?:\*[-\w]{1,20})?\?([bq])\?([ ->@-~]*+)\?=", re.ASCII | re.IGNORECASE)
-_WORDS = re.compile(rf"{_WORD.pattern}(?:[ \t]*+{_WORD.pattern})*+", _WORD.flags)
+_WORDS = re.compile(rf"{_WORD.pattern}(?>[ \t]*+{_WORD.pattern})*+", _WORD.flags)
 
 
 def parse_json(

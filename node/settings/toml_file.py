@@ -13,7 +13,7 @@ CONFIG_BYTES_MAX = 256 * 1024
 
 _TOO_DEEP = "it is nested too deeply; a setting is one value or one list"
 # tomllib needs memory in the square of the number of parts of a dotted key.
-_DEEP_KEY = re.compile(r"""(?:\.[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+){64}""")
+_DEEP_KEY = re.compile(r"""(?:\.[ \t]*+(?:[\w-]++|"(?>[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+){64}""")
 
 
 def read_toml(path: Path) -> tuple[str, dict[str, Any]]:

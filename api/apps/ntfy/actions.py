@@ -27,7 +27,7 @@ _FLAGS: Final = {"true": True, "yes": True, "1": True, "false": False, "no": Fal
 # that ends with two backslashes.
 _SECTION: Final = re.compile(
     r"""\s*+(?:(?P<key>[-.\w]++)\s*+=\s*+)?"""
-    r"""(?:(?P<quote>["'])(?P<quoted>(?:\\\2|(?!\2).)*+|(?:\\.|(?!\2).)*+)\2\s*+"""
+    r"""(?:(?P<quote>["'])(?P<quoted>(?>\\\2|(?!\2).)*+|(?>\\.|(?!\2).)*+)\2\s*+"""
     r"""|(?!["'])(?P<bare>[^,;]*+))"""
     r"""(?P<end>[,;]|\Z)""",
     re.DOTALL,

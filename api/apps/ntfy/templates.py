@@ -36,9 +36,9 @@ _WORKS: Final = (
 _ACTION: Final = re.compile(r"(-\s)?(.*?)(\s-)?", re.DOTALL)
 _FIELD: Final = r"\.[^\W\d]\w*+"
 # What `index` reads is its first argument. So all calls and parentheses open before the one field path.
-_START: Final = re.compile(rf"((?:index\s++)?(?:\(\s*+(?:index\s++)?)*+)((?:{_FIELD})++|\.)")
+_START: Final = re.compile(rf"((?:index\s++)?(?>\(\s*+(?:index\s++)?)*+)((?>{_FIELD})++|\.)")
 # After that path: a closing parenthesis with more fields, or a further argument of `index`.
-_STEP: Final = re.compile(rf'\s*+\)((?:{_FIELD})*+)|\s++(-?[0-9]{{1,18}}|"(?:[^"\\]|\\.)*+"|`[^`]*+`)')
+_STEP: Final = re.compile(rf'\s*+\)((?>{_FIELD})*+)|\s++(-?[0-9]{{1,18}}|"(?>[^"\\]|\\.)*+"|`[^`]*+`)')
 _DISALLOWED: Final = re.compile(r"-?\s*(call|template|define)\b")
 
 # Numbers stay as they were written.

@@ -22,7 +22,7 @@ Value = bytes | str | int | None
 _LENGTH = re.compile(rb"[*$]([0-9]{1,9})")
 _HTTP_REQUEST = re.compile(rb"\S+ \S+ HTTP/\S*")
 # A quote may open within a word, and must close at its end.
-_WORD = re.compile(rb"""([^\s"']*+)(?:"((?:\\.|[^"\\])*+)"|'((?:\\'|[^'])*+)')?(?:\s+|\Z)""")
+_WORD = re.compile(rb"""([^\s"']*+)(?:"((?>\\.|[^"\\])*+)"|'((?>\\'|[^'])*+)')?(?:\s+|\Z)""")
 _ESCAPE = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))")
 _CONTROLS = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 _TOO_LARGE = f"too-large a command has at most {COMMAND_WORDS_MAX} values and {RAW_BYTES_MAX} bytes"
