@@ -38,10 +38,15 @@ PORTS = range(10_081, 18_000)
 that are 10,000 higher, on which the nodes of a demo listen for peers. Browsers and `fetch` refuse
 port 10080."""
 
-# In a user namespace everybody has the uid 0, but may not open the file of the real root.
-_USER = f"{os.getuid()}-{os.environ.get('USER', '')}"
 
-_CLAIMS = (Path(tempfile.gettempdir()) / f"dayfly-test-ports-{_USER}").open("ab")
+def _open_claims():
+    try:
+        return (Path(tempfile.gettempdir()) / f"dayfly-test-ports-{os.getuid()}").open("ab")
+    except PermissionError:  # In a user namespace the uid is 0, but the file belongs to the real root.
+        return tempfile.TemporaryFile()
+
+
+_CLAIMS = _open_claims()
 """One byte for each port. The test process that uses a port locks its byte.
 
 Without the lock, two processes could sometimes find the same free port and both try to use it.

@@ -2,6 +2,7 @@
 
 import fcntl
 import json
+import os
 import subprocess
 import sys
 import tarfile
@@ -45,7 +46,7 @@ def unpack(archive_path, noted, folder):
 @contextmanager
 def own_ports(noted):
     """The ports are fixed, and another run may be using them."""
-    with Path(tempfile.gettempdir(), f"dayfly-test-port-{noted['port']}").open("a") as lock:
+    with Path(tempfile.gettempdir(), f"dayfly-test-port-{os.getuid()}-{noted['port']}").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
 
