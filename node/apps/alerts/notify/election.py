@@ -53,6 +53,7 @@ class Election:
         self._stalled_s = inf  # since when this node has waited for another one to send
         self._awaited_key = b""  # of the item that it waits for; empty if any `Delivered` will do
         self._is_sender_linked = True
+        self._skipped_ms: set[int] = set()  # `issued` of this node's tickets from a clock that was ahead
 
     @property
     def own_ticket(self) -> Ticket | None:
@@ -62,6 +63,11 @@ class Election:
         held = self.tickets.get(ticket.node)
         if held is None or held.issued < ticket.issued:
             self.tickets[ticket.node] = ticket
+
+    def skip_ticket(self, ticket: Ticket) -> None:
+        """Note a ticket from the future, which does not count on this node."""
+        if ticket.node == self._context.node_id:
+            self._skipped_ms.add(ticket.issued)
 
     def apply_delivered(self, delivered: Delivered) -> None:
         if delivered.node != self._context.node_id and self._awaited_key in delivered.keys:
@@ -135,6 +141,10 @@ class Election:
         return self._is_full()
 
     def needs_renewal(self, own: Ticket, now: Now) -> bool:
+        # Peers get a skipped ticket when its time comes. They would take it for this node's latest, and so
+        # disagree with this node about who sends.
+        if any(own.issued <= issued < now.wall_ms for issued in self._skipped_ms):
+            return True
         return now.wall_ms >= own.issued + self._context.ttl_ms // 2
 
     def new_ticket(self, now: Now) -> Ticket:

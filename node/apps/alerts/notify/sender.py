@@ -416,6 +416,7 @@ class RuleSender:
         match entry:
             case Ticket() if is_from_the_future(max(entry.issued, entry.failed_at), now.wall_ms):
                 self.has_skipped = True
+                self._election.skip_ticket(entry)
             case TestRequest() if is_from_the_future(time_stamp, now.wall_ms):
                 pass
             case Ticket():
