@@ -71,10 +71,13 @@ def scale_stages(count: int, mesh_max: int, posts: int, step: Step) -> Iterator[
         held = WARM_UP_POSTS + posts
         before = Totals.read(nodes)
         taken_ms = [post(number, nodes) for number in range(WARM_UP_POSTS, held)]
+        # Nodes count member facts as records, and a large cluster sends more facts than this bench posts.
+        # So count only duplicates. These include the duplicates of facts, so the result is an upper bound.
+        duplicates = Totals.read(nodes).duplicates - before.duplicates
         yield {
             "last_p50_ms": median(taken_ms),
             "last_max_ms": max(taken_ms),
-            "copies_per_node": (Totals.read(nodes).records_in - before.records_in) / posts / (count - 1),
+            "copies_per_node": 1 + duplicates / posts / (count - 1),
         }
 
         step("killing nodes", 0.8)
