@@ -115,6 +115,14 @@ def test_scale_forms_a_cluster_and_kills_a_part() -> None:
 
 
 @pytest.mark.heavy
+def test_notices_come_after_the_wait_and_their_messages_are_counted():
+    figures = medians(bench("notices", "--simulated", "--nodes=8", "--failing=2", "--json"))["2 of 8 nodes"]
+    assert 10 < figures["last_notice_s"] < 25
+    assert figures["suspicion_messages"] > 0
+    assert figures["registry_messages"] > 0
+
+
+@pytest.mark.heavy
 @needs_namespace
 def test_idle_tells_what_a_link_costs() -> None:
     """Two real nodes run in a network namespace. Idle links carry only pings, which are less than a thousand

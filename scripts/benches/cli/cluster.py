@@ -217,3 +217,28 @@ def scale(count: int, mesh_max: int, posts: int, **report: Any) -> None:
     """
     enter_namespace()
     run_cases("scale", [in_stages(f"{count} nodes", partial(scale_stages, count, mesh_max, posts))], **report)
+
+
+@bench.command()
+@click.option("--nodes", "count", default=12, show_default=True, type=click.IntRange(3, 250))
+@click.option("--failing", default=4, show_default=True, type=click.IntRange(1))
+@click.option(
+    "--mesh-max",
+    default=4,
+    show_default=True,
+    type=click.IntRange(MESH_NODES_MIN, MESH_NODES_MAX),
+    help="Of each node.",
+)
+@click.option("--simulated", is_flag=True, help="Run the nodes in virtual time, and count their messages.")
+@reported
+def notices(count: int, failing: int, mesh_max: int, simulated: bool, **report: Any) -> None:
+    """Measure how soon machines that lose power are reported.
+
+    Without --simulated, each node has a network namespace of its own, which needs root.
+    """
+    from scripts.benches.notices import measure_real, measure_simulated  # needs the packages for tests
+
+    if failing >= count:
+        raise click.UsageError(f"--failing {failing} leaves no node to report; use less than --nodes {count}")
+    measure = partial(measure_simulated if simulated else measure_real, count, failing, mesh_max)
+    run_on_hosts("notices", [Case(f"{failing} of {count} nodes", measure)], **report)
