@@ -6,12 +6,13 @@ All nodes have `--down-after 10s`. A measurement fails if a notice is missing, o
 import tempfile
 import time
 from collections import Counter
+from contextlib import closing
 from unittest.mock import patch
 
 from cluster.engine.contacts import WAKING_S
 from scripts.benches.nodes import key_options
 from scripts.benches.report import Figures, Step
-from tests.hosts.network import network
+from tests.hosts.network import Network
 from tests.hosts.nodes import host_cluster
 from tests.processes import wait_until
 from tests.sim.host import Host
@@ -26,7 +27,7 @@ def measure_real(count: int, failing: int, mesh_max: int, step: Step) -> Figures
     with (
         tempfile.TemporaryDirectory() as folder,
         key_options(True) as key,
-        network(count) as net,
+        closing(Network(count)) as net,
         host_cluster(*options, *key) as made,
     ):
         step("starting nodes", 0.0)

@@ -234,7 +234,8 @@ def scale(count: int, mesh_max: int, posts: int, **report: Any) -> None:
 def notices(count: int, failing: int, mesh_max: int, simulated: bool, **report: Any) -> None:
     """Measure how soon machines that lose power are reported.
 
-    Without --simulated, each node has a network namespace of its own, which needs root.
+    Without --simulated, each node has a network namespace of its own, which needs root. The simulation has
+    a fixed seed, so all its rounds are equal.
     """
     from scripts.benches.notices import measure_real, measure_simulated  # needs the packages for tests
 
