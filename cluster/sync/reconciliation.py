@@ -331,11 +331,13 @@ class Reconciliation:
         # Records at both ends of the window would always look like differences, so they are left out. A new
         # link includes both ends: nobody else may be sending the newest, and without the oldest tombstones we
         # would list retracted records. A repeated session includes the oldest, since one of them may have won
-        # a conflict on one side.
+        # a conflict on one side. A session with a full peer includes both ends too, because the next one is
+        # `FULL_REST_S` away, and the last records of a peer whose clock is ahead lie in our future.
+        both_ends = joining or peer in self.full_peers
         repeated = peer in self._history and self._history[peer].retry_s > RETRY_S_MIN
-        lower_ms = max(now.wall_ms - self._ttl_ms + (0 if joining or repeated else self._margin_ms), 0)
+        lower_ms = max(now.wall_ms - self._ttl_ms + (0 if both_ends or repeated else self._margin_ms), 0)
         peer_records = self._joins.pop(peer, 0)
-        upper_ms = max(now.wall_ms + (FUTURE_MS_MAX if joining else -STABLE_AGE_MS), 0)
+        upper_ms = max(now.wall_ms + (FUTURE_MS_MAX if both_ends else -STABLE_AGE_MS), 0)
         session = Session(peer, lower_ms, upper_ms, now.s, joining, peer_records)
         self._session = session
         session.fetched = repeated

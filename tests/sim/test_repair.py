@@ -124,3 +124,18 @@ def test_full_peers_do_not_keep_a_node_comparing() -> None:
 
     assert set(partners) == {None, *(host.node_id for host in full)}
     assert partners.count(None) > 208
+
+
+@pytest.mark.parametrize("ahead_s", [-40, 0, 40])
+def test_the_only_copy_is_fetched_from_a_full_peer_whatever_its_clock_says(ahead_s):
+    """The next session with a full peer is ten minutes away, so the first must leave no record out."""
+    world = World(1, (0.01, 0.01))
+    spacious = Host(world, Machine("10.0.0.1:7946"))
+    full = Host(world, Machine("10.0.0.2:7946", ahead_s * 1000, limits=StoreLimits(1)))
+    world.run(10)
+    # The engine is not told of this record, as if its push had been lost.
+    only_copy = full.admission.submit("only copy", "raw", None, full.now().wall_ms).record
+    world.posted[only_copy.digest] = (only_copy, world.now_s)
+    spacious.submit("does not fit", "raw")
+
+    assert world.run_until(lambda: spacious.has(only_copy.digest), 120)
