@@ -152,7 +152,8 @@ async def test_connections_that_wait_for_a_place_stay_within_the_open_files(auto
         assert (state.statistics.connections_open, state.waiting_count) == (512, 256)
 
 
-async def test_a_redis_subscriber_skips_a_burst_on_other_channels(monkeypatch):
+async def test_a_redis_subscriber_skips_a_burst_on_other_channels(monkeypatch, autojump_clock):
+    # With a real clock, a busy machine can end the time slice of `messages` after the first record.
     node = make_node()
     monkeypatch.setattr(type(node), "ready", True)
     session = RedisSession(Feeds(node), Access(), SubscriberCounts(), "127.0.0.1")
