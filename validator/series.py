@@ -116,11 +116,6 @@ def is_notice(record: Record) -> bool:
     return "tags: " in label and not NOTICE_TAGS.isdisjoint(_value_after("\ntags: ", label).split(","))
 
 
-def may_be_alarm(record: Record) -> bool:
-    """Whether the record looks like one that nodes admit to the room for alarms. A client's post may too."""
-    return is_notice(record) or record.id.startswith((NOTIFY_PREFIX, HELD_PREFIX))
-
-
 def rank_of(record: Record) -> Rank:
     """Return a record's rank in its series.
 

@@ -18,7 +18,7 @@ from eventbus.log import Logger
 from node.admission.posts import is_hidden
 from validator import ACCEPT, Outcome, Record, Validator, Verdict
 from validator.label import CONTROL
-from validator.series import is_notice, is_planned
+from validator.special import is_judged_when_relayed
 
 _log = Logger("dayfly.node")
 
@@ -56,12 +56,8 @@ class CustomValidators:
         return ACCEPT
 
     def check_relayed(self, record: Record, wall_ms: int) -> Verdict:
-        """Judge a peer's record, unless a node may have made it.
-
-        A client's post can have the tags of a notice, and a message for later has a client's text. The node
-        that took them from the client has judged both, with the same validators.
-        """
-        if is_notice(record) or is_planned(record):
+        """Judge a peer's record, unless a node may have made it."""
+        if not is_judged_when_relayed(record):
             return ACCEPT
         return self.check_posted(record, wall_ms)
 

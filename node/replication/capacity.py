@@ -1,7 +1,6 @@
 """When a node's store counts as full. The status, `dayfly doctor` and forwarding all ask here."""
 
-from validator import RAW_BYTES_MAX, Record
-from validator.series import PLAN_PREFIX, is_planned, may_be_alarm
+from validator import RAW_BYTES_MAX
 
 
 def is_store_full(records: int, records_max: int, size: int, size_max: int) -> bool:
@@ -9,10 +8,3 @@ def is_store_full(records: int, records_max: int, size: int, size_max: int) -> b
     # A small store is not full merely because the largest possible record would not fit.
     large_bytes = min(RAW_BYTES_MAX, size_max // 100)
     return records >= records_max or size + large_bytes > size_max
-
-
-def is_bulk(record: Record) -> bool:
-    """Return whether a full node has no use for this record. It notes a plan even if it cannot store it."""
-    if record.is_tombstone or record.id.startswith(PLAN_PREFIX):
-        return False
-    return not (is_planned(record) or may_be_alarm(record))

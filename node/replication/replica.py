@@ -7,9 +7,10 @@ from cluster.protocol.items import Items
 from cluster.protocol.messages import WireRecord
 from cluster.protocol.replica import Admitted
 from node.admission import Admission
-from node.replication.capacity import is_bulk, is_store_full
+from node.replication.capacity import is_store_full
 from storage import JournalStore, Store, StoreReader, StoreUnreadable
 from validator import Record, key_bound
+from validator.special import is_bulk
 
 
 class StoreReplica:

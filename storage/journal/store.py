@@ -4,8 +4,7 @@ Insertion never waits for the disk: a thread writes behind it, and a post is ack
 reaches its `commit_number`. While the disk fails, reads go on, clients are refused, and records from peers
 are accepted until the write queue is full.
 
-A peer's record (see `_may_wait`), the copy of a plan and the start of a run may wait for a later commit.
-Every other change is written at once.
+Some records may wait for a later commit (see `validator.special`). Every other change is written at once.
 
 Expired rows are deleted by key range, after a grace for a wrong clock (see `Grace`). Rows with their own TTL,
 and those of files, are deleted by key.
@@ -35,7 +34,7 @@ from storage.memory.stubs import Stub
 from storage.memory.tables import RECORD_OVERHEAD_BYTES, Entry
 from validator import Record, key_bound
 from validator.manifest import FILE_TYPE
-from validator.series import PLAN_PREFIX, START_PREFIX
+from validator.special import own_may_wait, relayed_may_wait
 
 # Rows whose grace is over that one `expire` hands to the writer (about 15 ms).
 RELEASE_ROWS_MAX = 10_000
@@ -303,7 +302,7 @@ class JournalStore(MemoryStore):
         if self._listener is not None:
             self._listener.add(run)
         if self._writer is not None and run:
-            may_wait = _may_wait if self._from_peer else _own_may_wait
+            may_wait = relayed_may_wait if self._from_peer else own_may_wait
             self._writer.add(run, defer=all(map(may_wait, run.values())))
             if self._unloaded:
                 ids = [r.id for r in run.values() if r.is_tombstone and r.id in self._unloaded]
@@ -321,26 +320,3 @@ class JournalStore(MemoryStore):
         count = 2 * len(run)
         while (count > 0 or self._is_restoring) and (evicted := self.evict()):
             count -= evicted
-
-
-def _own_may_wait(record: Record) -> bool:
-    """Return whether no promise depends on this record of this node. A lost start costs only a run time."""
-    return record.id.startswith(START_PREFIX) or _is_copy_of_plan(record)
-
-
-def _is_copy_of_plan(record: Record) -> bool:
-    """Return whether a node would make this record again after a crash, from the one before it.
-
-    A cancellation has such an id too, but its client waits for it.
-    """
-    return record.id.startswith(PLAN_PREFIX) and "~" in record.id and bool(record.raw)
-
-
-def _may_wait(record: Record) -> bool:
-    """Return whether a crash that loses this record of a peer costs no more than a copy.
-
-    Without a tombstone, its text would return. Without a file's record, a start would delete bytes that the
-    node has announced. Without a note of a node, such as a receipt of forwarding, work would be repeated.
-    """
-    is_note = record.id[0] == "." and not record.id.startswith((PLAN_PREFIX, START_PREFIX))
-    return bool(record.raw) and not is_note and FILE_TYPE not in record.label

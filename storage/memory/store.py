@@ -29,11 +29,10 @@ from storage.memory.stubs import Stub
 from storage.memory.tables import Entry, Tables
 from storage.sums import TIME_BYTES
 from validator import ExtendedRecord, Record
-from validator.series import NOTIFY_PREFIX, follows_from_plan, may_be_alarm
+from validator.special import may_be_alarm, may_use_reserve
 
-# Tombstones may exceed the limits by 1/16. Otherwise a full node would forget retractions. So may
-# what follows from an accepted plan, or it would stay silent when an alarm is due, and so may the notes of
-# forwarding, or alerts would be repeated. The records in the `AlarmRoom` take nothing from this reserve.
+# The records that `may_use_reserve` may exceed the limits by 1/16. Those in the `AlarmRoom` take nothing from
+# this reserve.
 RESERVE_PARTS = 16
 
 # A slice that runs out of time has unpacked its remaining stubs in vain, so it gets no more than these.
@@ -391,7 +390,7 @@ class MemoryStore:
         records_max, bytes_max = self._limits.records_max, self._limits.bytes_max
         more_records = records_max // RESERVE_PARTS + self.alarm_room.records
         more_bytes = bytes_max // RESERVE_PARTS + self.alarm_room.bytes
-        if _may_use_reserve(record) or (self._is_restoring and may_be_alarm(record)):
+        if may_use_reserve(record) or (self._is_restoring and may_be_alarm(record)):
             return records_max + more_records, bytes_max + more_bytes
         if self._is_restoring:
             records_max += min(more_records, self._exempt_records)
@@ -412,7 +411,7 @@ class MemoryStore:
                 continue
             if may_be_alarm(record):
                 self.alarm_room.take(record, RESTORED)
-            elif not _may_use_reserve(record):
+            elif not may_use_reserve(record):
                 continue
             self._exempt_records += 1
             self._exempt_bytes += record.size_bytes
@@ -425,10 +424,6 @@ class MemoryStore:
     def _remove_unread(self, stub: Stub) -> None:
         """Remove a record that no method can return, because its row is damaged or unreadable."""
         self._remove(stub)
-
-
-def _may_use_reserve(record: Record) -> bool:
-    return record.is_tombstone or follows_from_plan(record) or record.id.startswith(NOTIFY_PREFIX)
 
 
 def _stays(held: Record, offered: Record) -> bool:

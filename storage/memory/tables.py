@@ -23,8 +23,8 @@ from storage.memory.by_topic import SeqList, TopicIndex, topic_code
 from storage.memory.stubs import SEGMENT_STUBS_MAX, Stub, StubTable
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE
-from validator.record import RESERVED_PREFIXES
-from validator.series import has_series, is_notice, is_planned
+from validator.series import has_series
+from validator.special import is_pinned
 
 # What a recent record takes besides its id, text and label: its objects, signature and entries (measured).
 RECORD_OVERHEAD_BYTES = 500
@@ -209,7 +209,7 @@ class Tables:
         pinned = [
             seq
             for seq, record in records.items()
-            if (type(record) is ExtendedRecord or record.id[:1] == ".") and _must_stay(record)
+            if (type(record) is ExtendedRecord or record.id[:1] == ".") and is_pinned(record)
         ]
         for seq in pinned:
             self._pinned.append(seq)
@@ -252,13 +252,6 @@ class Tables:
             self._pinned.remove(stub.seq)
             self._by_digest.remove(record)
         return stub.seq
-
-
-def _must_stay(record: Record) -> bool:
-    """Return whether it is a tombstone, a reserved record, a file, a notice or a plan's message."""
-    if record.is_tombstone or record.id.startswith(RESERVED_PREFIXES):
-        return True
-    return FILE_TYPE in record.label or is_notice(record) or is_planned(record)
 
 
 def _kinds(record: Record) -> tuple[Kind, ...]:
