@@ -1,17 +1,18 @@
 """Which records the core treats specially. Each column of the table is a function below.
 
-    record               pinned  reserve  alarm  own waits  relayed waits  bulk  judged
-    ordinary             -       -        -      -          yes            yes   yes
-    file                 yes     -        -      -          -              yes   yes
-    tombstone            yes     yes      -      -          -              -     -
-    notice               yes     -        yes    -          yes            -     -
-    plan                 yes     -        -      -          yes            -     -
-    copy of a plan       yes     yes      -      yes        yes            -     -
-    message of a plan    yes     yes      -      -          yes            -     -
-    start of a run       yes     -        -      yes        yes            yes   -
-    note of forwarding   yes     yes      yes    -          -              -     -
-    paused failure       yes     -        yes    -          -              -     -
-    other reserved id    yes     -        -      -          -              yes   -
+    record               pinned  reserve  alarm  own waits  relayed waits  bulk  urgent  judged
+    ordinary             -       -        -      -          yes            yes   -       yes
+    priority 4 or 5      -       -        -      -          yes            yes   yes     yes
+    file                 yes     -        -      -          -              yes   -       yes
+    tombstone            yes     yes      -      -          -              -     yes     -
+    notice               yes     -        yes    -          yes            -     yes     -
+    plan                 yes     -        -      -          yes            -     yes     -
+    copy of a plan       yes     yes      -      yes        yes            -     yes     -
+    message of a plan    yes     yes      -      -          yes            -     yes     -
+    start of a run       yes     -        -      yes        yes            yes   -       -
+    note of forwarding   yes     yes      yes    -          -              -     yes     -
+    paused failure       yes     -        yes    -          -              -     yes     -
+    other reserved id    yes     -        -      -          -              yes   -       -
 
 Invariants:
 
@@ -19,6 +20,8 @@ Invariants:
 2. A record without a label is ordinary, unless it is a tombstone or its id begins with a dot. Loops over many
    records rely on this to skip the calls.
 """
+
+import re
 
 from validator.manifest import FILE_TYPE
 from validator.record import RESERVED_PREFIXES, Record
@@ -31,6 +34,9 @@ from validator.series import (
     is_notice,
     is_planned,
 )
+
+# A label has the priority as its client wrote it (see `node/inputs/priority.py`).
+_HIGH_PRIORITY = re.compile(r"^priority: (?i:4|5|high|max|urgent)$", re.MULTILINE)
 
 
 def is_pinned(record: Record) -> bool:
@@ -77,6 +83,13 @@ def is_bulk(record: Record) -> bool:
     if record.is_tombstone or record.id.startswith(PLAN_PREFIX):
         return False
     return not (is_planned(record) or may_be_alarm(record))
+
+
+def is_urgent(record: Record) -> bool:
+    """Return whether it overtakes others that wait for a link. A high priority counts for any kind."""
+    if not record.label and record.raw and record.id[:1] != ".":
+        return False
+    return not is_bulk(record) or _HIGH_PRIORITY.search(record.label) is not None
 
 
 def is_judged_when_relayed(record: Record) -> bool:
