@@ -22,8 +22,8 @@ ADMIT_RECORDS = 128
 # (docs/decisions/0012-turns-and-not-a-rate.md).
 TURN_S = 0.001
 
-# How long one page of a catch-up waits for the disk. The peer's pings and pushes wait behind the page, so
-# this must stay far below the time after which a link counts as silent.
+# How long a page or a push of requested records waits for the disk. The peer's other messages wait behind it,
+# so this must stay far below the time after which a link counts as silent.
 DISK_WAIT_S_MAX = 0.5
 DISK_POLL_S = 0.01
 
@@ -48,7 +48,7 @@ class Intake:
             self._feed(MessageReceived(link.peer, None))
         began_s = perf_counter()
         for message in messages:
-            if isinstance(message, Page):
+            if isinstance(message, Page) or (isinstance(message, Push) and not message.origin):
                 await self._wait_for_disk()
             records = len(message.records) if isinstance(message, (Push, Page)) else 1
             for start in range(0, max(records, 1), ADMIT_RECORDS):
