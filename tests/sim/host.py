@@ -60,6 +60,7 @@ class Host(StoreReplica):
     """Runs until `crash`. Another host may then start on the same machine."""
 
     store_type = MemoryStore
+    page_bytes = 8 * 1024  # about a hundred records, so that catching up takes several pages
 
     def __init__(
         self,

@@ -4,6 +4,8 @@ Data on a connection arrives in order or not at all. During a cut all data waits
 the cut. A socket holds at most `SOCKET_BYTES` that the other side has not read. Then the sender has to wait,
 and its outbox fills up to its own limits. The handshake has the same steps as cluster/links/handshake.py,
 message by message. So a link can be ready on one side only.
+
+A connection through a `Bottleneck` also has a rate and a queue, and its frames arrive in parts.
 """
 
 from collections import deque
@@ -24,11 +26,11 @@ from tests.sim.world import Violation, World
 if TYPE_CHECKING:
     from tests.sim.host import Host
 
-# About a hundred records, so that catching up takes several pages.
-PAGE_BYTES = 8 * 1024
-
 # Written but unread bytes: about Linux's default for both socket buffers together.
 SOCKET_BYTES = 256 * 1024
+
+# trio sets `TCP_NOTSENT_LOWAT`, so a write waits while the kernel holds so much that it has not sent.
+UNSENT_BYTES = 16 * 1024
 
 RETRANSMIT_S = 0.3
 # Real systems take 15 minutes. Nodes close a silent link much earlier, so this only removes forgotten
@@ -57,11 +59,18 @@ class Pipe:
         self._due_s: deque[float] = deque()
         self._blocked_s: float | None = None
 
+    @property
+    def is_full(self) -> bool:
+        return self.unread_bytes >= SOCKET_BYTES
+
     def send(self, data: bytes) -> None:
-        self._last_s = max(self._world.now_s + self._world.delay(), self._last_s)
+        self.unread_bytes += len(data)
+        self._schedule(data, self._world.now_s + self._world.delay())
+
+    def _schedule(self, data: bytes, arrival_s: float) -> None:
+        self._last_s = max(arrival_s, self._last_s)
         self._queue.append(data)
         self._due_s.append(self._last_s)
-        self.unread_bytes += len(data)
         if len(self._queue) == 1:
             self._world.at(self._last_s, self._arrive)
 
@@ -86,6 +95,67 @@ class Pipe:
         self._deliver(data)
 
 
+class ThinPipe(Pipe):
+    """A pipe through a bottleneck. `on_room` is called when the sender may write again."""
+
+    def __init__(
+        self,
+        world: World,
+        source: str,
+        target: str,
+        deliver: Callable[[bytes], None],
+        on_room: Callable[[], None],
+    ) -> None:
+        super().__init__(world, source, target, deliver)
+        self._bottleneck = world.bottlenecks[source, target]
+        self._on_room = on_room
+        self._unsent = bytearray()
+        self._is_sending = False
+
+    @property
+    def is_full(self) -> bool:
+        return len(self._unsent) >= UNSENT_BYTES or super().is_full
+
+    def send(self, data: bytes) -> None:
+        if not data:
+            self._close()
+            return
+        self.unread_bytes += len(data)
+        self._unsent += data
+        if not self._is_sending:
+            self._is_sending = True
+            self._world.at(self._world.now_s, self._send_part)
+
+    def clear(self) -> None:
+        super().clear()
+        self._unsent.clear()
+
+    def _close(self) -> None:
+        # A link that ends in the middle of a write resets its connection, which discards the rest.
+        if len(self._unsent) >= UNSENT_BYTES:
+            self._unsent.clear()
+        while self._unsent:
+            self._queue_part()
+        self._schedule(b"", self._bottleneck.carry(0, self._world.now_s))
+
+    def _send_part(self) -> None:
+        world = self._world
+        if not self._unsent:
+            self._is_sending = False
+        elif not world.passes(*self._way):
+            world.at(world.now_s + RETRANSMIT_S, self._send_part)
+        else:
+            self._queue_part()
+            world.at(self._bottleneck.room_s, self._send_part)
+            if not self.is_full:
+                self._on_room()
+
+    def _queue_part(self) -> None:
+        part = bytes(self._unsent[: self._bottleneck.part_bytes])
+        del self._unsent[: len(part)]
+        self._schedule(part, self._bottleneck.carry(len(part), self._world.now_s))
+
+
 class Endpoint:
     """One side of a connection. Its state is `hello`, then `ready`, then `up`, then `over`."""
 
@@ -96,7 +166,7 @@ class Endpoint:
         self.state = "hello"
         self.ours: Hello
         self.theirs: Hello | None = None
-        self.outbox = Outbox(host.replica, PAGE_BYTES)
+        self.outbox = Outbox(host.replica, host.page_bytes)
         self.spoilt = False
         self.heard_bye = False
         self.lingers = False  # A node that stops keeps its socket open until the peer has closed its end.
@@ -105,7 +175,11 @@ class Endpoint:
         self._full = False  # writing waits for the peer to read
         self._garbage: bytes | None = None
         self._reader = FrameReader()
-        self._out = Pipe(host.world, host.address, other.address, self._carried)
+        way = (host.address, other.address)
+        if way in host.world.bottlenecks:
+            self._out = ThinPipe(host.world, *way, self._carried, partial(host.do, self.write))
+        else:
+            self._out = Pipe(host.world, *way, self._carried)
 
     @property
     def peer(self) -> bytes:
@@ -117,7 +191,7 @@ class Endpoint:
 
     def write(self) -> None:
         while self.state == "up":
-            self._full = self._out.unread_bytes >= SOCKET_BYTES
+            self._full = self._out.is_full
             data = b"" if self._full else self.outbox.next_write()
             if not data:
                 return
@@ -226,7 +300,17 @@ class Endpoint:
         world, host = self.host.world, self.host
         self.ours = host.hello(self.peer_end.host.address.rpartition(":")[0])
         world.at(world.now_s + HANDSHAKE_TIMEOUT_S, lambda: host.do(self._expire))
-        if self.dialled:
+        if not self.dialled:
+            return
+        # The round trip of TLS comes first. It matters only on a thin link.
+        tls_s = world.thin_round_trip_s(host.address, self.address)
+        if tls_s:
+            world.at(world.now_s + tls_s, partial(host.do, self._say_hello))
+        else:
+            self._say_hello()
+
+    def _say_hello(self) -> None:
+        if self.state == "hello":
             self._send(encode(self.ours))
 
     def _met(self, theirs: Hello) -> None:
@@ -326,7 +410,9 @@ def dial(host: "Host", address: str) -> None:
             end.host.endpoints.append(end)
             end.host.do(end.begin)
 
-    if not (world.passes(host.address, address) and world.passes(address, host.address)):
+    thin_s = world.thin_round_trip_s(host.address, address)
+    passes = world.passes(host.address, address) and world.passes(address, host.address)
+    if not passes or thin_s >= HANDSHAKE_TIMEOUT_S:
         failed(f"no answer within {HANDSHAKE_TIMEOUT_S:.0f} s", HANDSHAKE_TIMEOUT_S)
     else:
-        world.at(world.now_s + world.delay() + world.delay(), connected)
+        world.at(world.now_s + world.delay() + world.delay() + thin_s, connected)

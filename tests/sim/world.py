@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from cluster.protocol import engine_io as io
 from storage import StoreLimits
+from tests.sim.bottleneck import Bottleneck
 from validator import Record
 
 if TYPE_CHECKING:
@@ -73,6 +74,7 @@ class World:
         self.hosts: list[Host] = []  # all nodes, also ended ones, in order of their start
         self._living: dict[str, Host] = {}  # by address, in order of start
         self.cut: set[tuple[str, str]] = set()  # (from, to): pairs of addresses with a cut connection
+        self.bottlenecks: dict[tuple[str, str], Bottleneck] = {}  # by (from, to); other paths have no rate
         self.walls: set[frozenset[str]] = set()  # pairs of addresses that can never connect
         self.sides: dict[str, int] = {}  # address: its part of a split network
         self.dark: set[str] = set()  # addresses of machines without power
@@ -167,6 +169,12 @@ class World:
 
     def delay(self) -> float:
         return self.rng.uniform(*self.delay_s)
+
+    def thin_round_trip_s(self, source: str, target: str) -> float:
+        """Return what a thin link between two machines now adds to a round trip."""
+        if (source, target) not in self.bottlenecks:
+            return 0.0
+        return sum(self.bottlenecks[way].delay_s(self.now_s) for way in ((source, target), (target, source)))
 
     def beacon(self, sender: "Host") -> None:
         """Deliver a beacon to all nodes that the network reaches. It may be lost, arrive twice, or overtake

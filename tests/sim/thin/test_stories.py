@@ -1,0 +1,176 @@
+"""Slow is not lost. Each test also fails if a node closes a link that works (`SiteHost`)."""
+
+import pytest
+
+from tests.sim.thin.sites import Sites
+
+
+def linked(*link):
+    sites = Sites(*link)
+    vps = sites.start("vps")
+    shop = sites.start("shop")
+    sites.await_links(20)
+    sites.world.run(10)
+    return sites, vps, shop
+
+
+def arrives(host, digest, within_s):
+    return host.world.run_until(lambda: host.has(digest), within_s)
+
+
+def test_a_frame_arrives_in_parts_at_the_rate_of_the_wire():
+    sites, vps, shop = linked(64, 700, 2)
+    before_bytes = sites.uplink.carried_bytes
+    (digest,) = shop.post(sites.texts(1, 60_000))
+
+    for _ in range(5):
+        assert not arrives(vps, digest, 1)
+        assert sites.world.now_s - vps.engine.membership.peers[shop.node_id].heard_s < 0.2
+
+    took_s = 5 + sites.converge(10)
+    assert took_s == pytest.approx(0.35 + (sites.uplink.carried_bytes - before_bytes) / 8_000, abs=0.5)
+
+
+@pytest.mark.parametrize("queue_s", [3, 6])
+def test_an_upload_ends_no_link(queue_s):
+    sites, _, shop = linked(2000, 150, queue_s)
+    sites.uplink.upload_since_s = sites.world.now_s
+    sites.world.run(600)
+
+    shop.post(sites.texts(1))
+    sites.converge(3 * queue_s)
+
+
+def test_nodes_link_beside_an_upload():
+    sites, _, _ = linked(2000, 150, 6)
+    sites.uplink.upload_since_s = sites.world.now_s
+    sites.pause()
+    sites.heal()
+    sites.await_links(60)
+
+
+@pytest.mark.parametrize("round_trip_ms", [1600, 3000])
+def test_nodes_link_and_repair_over_a_long_round_trip(round_trip_ms):
+    sites, _, shop = linked(64, round_trip_ms, 1)
+    shop.store_unannounced(sites.texts(5))
+    sites.converge(40)
+    assert sites.duplicates == 0
+
+
+@pytest.mark.parametrize("restarted", [None, "vps", "shop"])
+@pytest.mark.parametrize(("count", "length"), [(1_500, 600), (100, 10_000)])
+def test_each_window_brings_new_records(restarted, count, length):
+    """A window has room for about a quarter of the records."""
+    sites, vps, shop = linked(64, 150, 1)
+    sites.pause()
+    shop.post(sites.texts(count, length))
+    sites.world.run(1)
+    vps.post(sites.texts(5))
+
+    while len(vps) < count + 5:
+        before = len(vps)
+        sites.window(30)
+        assert len(vps) >= min(before + count // 10, count + 5)
+        if restarted == "vps":
+            vps = sites.restart(vps)
+        elif restarted == "shop":
+            shop = sites.restart(shop)
+    assert len(shop) == count + 5
+
+
+@pytest.mark.parametrize("link", [(256, 150, 1), (64, 700, 2)], ids=str)
+@pytest.mark.parametrize("is_cut", [True, False], ids=["backlog", "burst"])
+def test_a_record_crosses_the_link_once(link, is_cut):
+    sites, vps, shop = linked(*link)
+    shop.post(sites.texts(1_500, 20))
+    sites.converge(60)
+    if is_cut:
+        sites.pause()
+    shop.post(sites.texts(1_200, 1_000))
+    sites.world.run(1)
+    vps.post(sites.texts(5))
+    if is_cut:
+        sites.heal()
+
+    sites.converge(240)
+    sites.world.run(60)
+    assert sites.duplicates <= 0.05 * 1_200
+
+
+@pytest.mark.parametrize("link", [(64, 700, 2), (128, 150, 1), (256, 150, 1)], ids=str)
+def test_a_long_text_crosses_once_and_is_not_taken_for_a_wrong_clock(link):
+    """Pings wait behind the text, on the thinnest link for longer than clocks may differ."""
+    sites, _, shop = linked(*link)
+    shop.post(sites.texts(1, 1_000_000))
+    sites.world.run(2)
+    shop.post(sites.texts(1, priority="5"))
+
+    sites.converge(1_200_000 / sites.uplink.bytes_per_s)
+    sites.world.run(150)
+    assert sites.duplicates == 0
+
+
+def test_a_new_node_is_not_ready_while_a_long_text_arrives():
+    sites = Sites(64, 700, 2)
+    sites.start("vps").post(sites.texts(1, 1_000_000))
+    shop = sites.start("shop")
+
+    assert sites.world.run_until(lambda: shop.engine.ready, 160)
+    assert len(shop) == 1
+    assert not shop.engine.gaps
+
+
+@pytest.mark.parametrize(("count", "length"), [(1_000, 2_000), (2, 1_000_000)])
+def test_a_slow_peer_stalls_no_repair_between_others(count, length):
+    """Both nodes of one site are catching up with the other site, which takes minutes."""
+    sites, vps, shop = linked(64, 150, 1)
+    neighbour = sites.start("vps")
+    sites.await_links(20)
+    sites.pause()
+    shop.post(sites.texts(count, length))
+    sites.heal()
+    sites.await_links(60)
+    sites.world.run(10)
+
+    (missed,) = neighbour.store_unannounced(sites.texts(1))
+    assert arrives(vps, missed.digest, 45)
+    assert len(vps) <= count
+
+
+def test_urgent_records_overtake_a_burst_and_keep_their_order():
+    sites, vps, shop = linked(256, 150, 1)
+    shop.post(sites.texts(1_000, 2_000))
+    sites.world.run(2)
+    (first,) = shop.post(sites.texts(1, 5_000, priority="4"))
+    (second,) = shop.post(sites.texts(1, priority="5"))
+
+    assert arrives(vps, second, 10)
+    assert vps.has(first)
+    assert len(vps) < 500
+
+
+def test_a_flood_of_urgent_records_starves_no_other():
+    sites, vps, shop = linked(256, 150, 1)
+    shop.post(sites.texts(1_000, 3_000, priority="5"))
+    (ordinary,) = shop.post(sites.texts(1))
+    assert arrives(vps, ordinary, 30)
+
+
+@pytest.mark.parametrize("link", [(2000, 700, 1), (256, 150, 1)], ids=str)
+def test_a_catch_up_fills_the_link_and_a_fresh_post_overtakes_it(link):
+    sites = Sites(*link)
+    vps = sites.start("vps")
+    vps.post(sites.texts(1_000, 5_000))
+    shop = sites.start("shop")
+    sites.await_links(10)
+    start_s = sites.world.now_s
+    sites.world.run(5)
+
+    (fresh,) = vps.post(sites.texts(1))
+    assert arrives(shop, fresh, 5)
+    assert len(shop) < 1_000
+
+    sites.converge(200)
+    capacity_bytes = (sites.world.now_s - start_s) * sites.downlink.bytes_per_s
+    assert sites.downlink.carried_bytes >= 0.7 * capacity_bytes
+    assert sites.duplicates <= 50
