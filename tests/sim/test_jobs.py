@@ -1,6 +1,5 @@
 """The rule of video jobs in simulated clusters: one story for each promise, and then random faults."""
 
-import os
 from random import Random
 
 import pytest
@@ -8,12 +7,11 @@ import pytest
 from node.apps.media.job_index import POLLED_JOBS, UNTRIED_JOBS_MAX
 from node.apps.media.jobs import COOLDOWN_S
 from storage import StoreLimits
+from tests.seeds import seeds
 from tests.sim import checks
 from tests.sim.plan import Options, draw
 from tests.sim.studio import Studio, StudioChaos
 from tests.sim.world import Machine, World
-
-SEEDS = int(os.environ.get("JOB_SEEDS", "15"))
 
 
 def started(count: int = 3) -> tuple[World, list[Studio]]:
@@ -325,9 +323,7 @@ def act_as_a_user(world: World, rng: Random) -> None:
         )
 
 
-@pytest.mark.parametrize(
-    "seed", [pytest.param(seed, marks=[pytest.mark.heavy] * (seed > 1)) for seed in range(SEEDS)]
-)
+@pytest.mark.parametrize("seed", seeds(15, quick=2))
 def test_every_job_ends_alike_on_all_nodes_whatever_goes_wrong(seed: int) -> None:
     plan = draw(seed, Options(nodes=3 + seed % 4))
     world = World(seed, plan.delay_s, multicast=plan.multicast)

@@ -3,20 +3,20 @@
 import pytest
 
 from cluster.files.availability import COMPLETE
-from tests.hosts.nodes import LONG
+from tests.seeds import seeds
 from tests.sim.swarm import CHUNK_S, SwarmWorld, run_swarm_seed
 
 CHUNKS = 128
 # The origin must send each chunk once.
 BEST_S = CHUNKS * CHUNK_S
-SEEDS = range(10_000 if LONG else 30)
+SEEDS = seeds(30)
 
 
 @pytest.mark.parametrize(
-    "seeds", [SEEDS[:5], pytest.param(SEEDS[5:], marks=pytest.mark.heavy)], ids=["first", "more"]
+    "numbers", [SEEDS[:5], pytest.param(SEEDS[5:], marks=pytest.mark.heavy)], ids=["first", "more"]
 )
-def test_all_nodes_get_all_chunks_that_survive(seeds) -> None:
-    for seed in seeds:
+def test_all_nodes_get_all_chunks_that_survive(numbers) -> None:
+    for seed in numbers:
         run_swarm_seed(seed)
 
 

@@ -1,10 +1,9 @@
 """Clients move between four nodes. One at the end of its feed must have every live record of that node.
 
 The faults are cuts, delays, restarts with all, most or none of the disk, clocks up to 60 s apart, short TTLs,
-retractions, id conflicts, slow readers and a node without checkpoints. `FEED_SEEDS` sets how many seeds run.
+retractions, id conflicts, slow readers and a node without checkpoints. `SEEDS` sets how many seeds run.
 """
 
-import os
 from dataclasses import replace
 from random import Random
 
@@ -15,9 +14,9 @@ from api.feeds.checkpoint import Survey
 from api.feeds.cursor import make_cursor
 from api.feeds.feed import Feed
 from api.feeds.resume import Replay
+from tests.seeds import seeds
 from tests.sim.feeds.world import START_MS, Client, World
 
-SEEDS = int(os.environ.get("FEED_SEEDS", "4"))
 TTL_S = 200
 SECONDS = 400
 
@@ -96,7 +95,7 @@ def run(seed):
     return sum(client.partial_resets for client in floors)
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", seeds(4))
 async def test_no_record_is_missed(seed):
     assert run(seed) >= 5
 

@@ -1,13 +1,11 @@
-"""Checks under random faults. `CHECK_SEEDS=500` runs more; `Run(seed, print).run()` traces one."""
-
-import os
+"""Checks under random faults. `SEEDS=500` runs more; `Run(seed, print).run()` traces one."""
 
 import pytest
 
+from tests.seeds import seeds
 from tests.sim.lasting.seeds import CalmRun, Run
 
-COUNT = int(os.environ.get("CHECK_SEEDS", "20"))
-SEEDS = [0, 1, 2, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(3, COUNT))]
+SEEDS = seeds(20, quick=3)
 
 
 # In seed 63, a value is reported just after a suspend and just before a power cut.

@@ -1,6 +1,5 @@
-"""Machines are watched with partial views. `FLEET_SEEDS=300` runs more; `FleetRun(seed, print)` traces."""
+"""Machines are watched with partial views. `SEEDS=300` runs more; `FleetRun(seed, print)` traces."""
 
-import os
 from collections import Counter
 
 import pytest
@@ -8,11 +7,10 @@ import pytest
 from cluster.engine.contacts import WAKING_S
 from cluster.protocol import engine_io as io
 from cluster.service import LEAVING
+from tests.seeds import seeds
 from tests.sim.host import Host
 from tests.sim.members.fleet import TOLD_S, Fleet, FleetRun
 from tests.sim.members.host import Disk
-
-SEEDS = int(os.environ.get("FLEET_SEEDS", "2"))
 
 
 @pytest.fixture
@@ -30,7 +28,7 @@ def received(monkeypatch):
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", seeds(2))
 def test_each_death_and_each_return_is_told_once(seed):
     FleetRun(seed).run()
 

@@ -1,7 +1,6 @@
-"""The phone's last word is the truth. `LAST_WORD_SEEDS=500` runs more; `LastWordRun(seed, print)` traces."""
+"""The phone's last word is the truth. `SEEDS=500` runs more; `LastWordRun(seed, print)` traces."""
 
 import json
-import os
 from base64 import b64encode
 
 import msgspec
@@ -15,6 +14,7 @@ from node.apps.alerts.notify.relinking import RELINK_S_MAX
 from node.apps.alerts.notify.rule import RULE
 from node.delivery.failure import Failure
 from tests.releases.write_data import DATA, FORWARDING_LOG, OPEN_ALERTS
+from tests.seeds import seeds
 from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.notify.cluster import NTFY, WEBHOOK
 from tests.sim.notify.house import House
@@ -22,8 +22,7 @@ from tests.sim.notify.household import HouseholdRun
 from tests.sim.notify.last_word import CalmLastWordRun, LastWordRun
 from validator.series import NOTIFY_PREFIX
 
-COUNT = int(os.environ.get("LAST_WORD_SEEDS", "12"))
-SEEDS = [0, *(pytest.param(n, marks=pytest.mark.heavy) for n in range(1, COUNT))]
+SEEDS = seeds(12, quick=1)
 WEEKLY = every(8 * DAY_S)
 
 
@@ -53,7 +52,7 @@ def test_without_faults_no_message_is_needless(seed):
     CalmLastWordRun(seed).run()
 
 
-@pytest.mark.parametrize("seed", SEEDS if "LAST_WORD_SEEDS" in os.environ else SEEDS[:4])
+@pytest.mark.parametrize("seed", seeds(4, quick=1))
 def test_no_alarm_is_false_repeats_are_bounded_and_every_wait_ends(seed):
     HouseholdRun(seed).run()
 

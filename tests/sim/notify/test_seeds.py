@@ -1,14 +1,11 @@
-"""Forwarding under random faults. `NOTIFY_SEEDS=500` runs more; `Run(seed, print).run()` traces one."""
-
-import os
+"""Forwarding under random faults. `SEEDS=500` runs more; `Run(seed, print).run()` traces one."""
 
 import pytest
 
+from tests.seeds import seeds
 from tests.sim.notify.seeds import CalmRun, Run
 
-COUNT = int(os.environ.get("NOTIFY_SEEDS", "40"))
-QUICK = 3
-SEEDS = [*range(QUICK), *(pytest.param(n, marks=pytest.mark.heavy) for n in range(QUICK, COUNT))]
+SEEDS = seeds(40, quick=3)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
