@@ -32,12 +32,12 @@ import click
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 
-from scripts.benches.cli import alerts, clients, cluster, day, files, node
+from scripts.benches.cli import alerts, clients, cluster, day, files, links, node
 
 
 @click.group(
     cls=click.CommandCollection,
-    sources=[subject.bench for subject in (alerts, clients, cluster, day, files, node)],
+    sources=[subject.bench for subject in (alerts, clients, cluster, day, files, links, node)],
     help=__doc__,
     context_settings={"help_option_names": ["-h", "--help"]},
 )

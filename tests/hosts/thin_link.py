@@ -37,7 +37,7 @@ class Shape(NamedTuple):
         return self.kbit_per_s * 1000 / 8
 
     def __str__(self) -> str:
-        return "/".join(f"{value:g}" for value in self)
+        return "/".join(f"{value:.10g}" for value in self)
 
 
 class _Direction:
