@@ -70,6 +70,7 @@ def create_app(
     app.url_map.converters.update(any_id=records.AnyIdConverter, video_part=videos.VideoPartConverter)
     login = _add_access(app, node, access)
     # /docs lists the routes in this order.
+    app.register_blueprint(core_routes.make_blueprint(node))
     app.register_blueprint(records.make_blueprint(node))
     app.register_blueprint(listing.make_blueprint(feeds))
     app.register_blueprint(stream.make_blueprint(feeds))
@@ -91,7 +92,6 @@ def create_app(
     app.register_blueprint(metrics.make_blueprint(feeds, statistics, partial(_metrics, node)))
     app.register_blueprint(websocket_routes.make_blueprint(feeds, access, sockets))
     app.register_blueprint(broadcaster.make_blueprint(feeds, access, sockets))
-    app.register_blueprint(core_routes.make_blueprint(node))
     app.register_blueprint(uploads.make_blueprint(receiver, downloads))
     app.register_blueprint(page.make_blueprint())
     app.register_blueprint(topic_routes.make_blueprint(node))

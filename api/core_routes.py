@@ -1,6 +1,6 @@
 """The two routes that define Dayfly: `/postNewData` and `/listAllRecentData`.
 
-Successful responses are identical to those of Dayfly's predecessor, the legacy gossip server.
+Successful responses are identical to those of the legacy gossip server, byte for byte.
 """
 
 from collections.abc import AsyncGenerator
@@ -40,7 +40,7 @@ _GO_SEPARATORS = ((b"\xe2\x80\xa8", rb"\u2028"), (b"\xe2\x80\xa9", rb"\u2029"))
 
 
 class OriginalRecord(msgspec.Struct, frozen=True):
-    """A record, as clients of Dayfly's predecessor send and read it. All fields are required."""
+    """A record: an id of your choice, a text, and the text's MD5 in hex. All fields are required."""
 
     id: Annotated[str, msgspec.Meta(examples=["greeting"])] = ""
     raw: Annotated[str, msgspec.Meta(examples=["hi"])] = ""
@@ -64,9 +64,14 @@ _post = operation(
     problems=("bad-json", *RECORD),
     body={JSON: OriginalRecord},
     refusal=OriginalAnswer,
+    example="""curl -d '{"id":"a","raw":"hello","signature":"5d41402abc4b2a76b9719d911017c592"}' """
+    "{node}/postNewData",
 )
 _list = operation(
-    ResponseDoc(200, "The records.", {JSON: OriginalListing}, LISTED), NOT_MODIFIED, refusal=OriginalAnswer
+    ResponseDoc(200, "The records.", {JSON: OriginalListing}, LISTED),
+    NOT_MODIFIED,
+    refusal=OriginalAnswer,
+    example="curl -X POST {node}/listAllRecentData",
 )
 
 
@@ -78,7 +83,7 @@ def make_blueprint(node: Core) -> Blueprint:
     @needs(Need.POST)
     @_post
     async def post_new_data() -> Response:
-        """Store a record. This route is for clients of Dayfly's predecessor."""
+        """Post a record, which gossip takes to every node."""
         return (await answer_post(node, await body_bytes(), request.content_type or "")).response()
 
     @routes.route("/listAllRecentData", methods=["GET", "POST"])
@@ -86,7 +91,7 @@ def make_blueprint(node: Core) -> Blueprint:
     @exempt(Exemption.READS_ONLY)
     @_list
     async def list_all_recent_data() -> Response:
-        """List all records, oldest first. This route is for clients of Dayfly's predecessor."""
+        """List all records that have not expired, oldest first, whichever node they were posted to."""
         headers = {**listing_headers(node.living_tag()), "content-type": LEGACY_JSON}
         if unchanged := not_modified(headers):
             return unchanged
@@ -103,19 +108,24 @@ async def answer_post(node: Core, body: bytes, content_type: str) -> Reply:
     # As in the legacy server, the media type is ignored, and names match in any letter case.
     names = OriginalRecord.__struct_fields__
     ignored: list[str] = []
-    posted = parse_placed(
-        node=node,
-        body=body,
-        decoder=_DECODER,
-        names=names,
-        record_of=_as_posted,
-        ignored=ignored,
-        advice="",
-        content_type=content_type,
-    )
+    try:
+        posted = parse_placed(
+            node=node,
+            body=body,
+            decoder=_DECODER,
+            names=names,
+            record_of=_as_posted,
+            ignored=ignored,
+            advice="",
+            content_type=content_type,
+        )
+    except Problem as problem:
+        raise _with_shape(problem) from None
     try:
         _, is_new = await publish(node, _as_posted(posted))
     except Problem as problem:
+        if problem.code == "empty-field":
+            raise _with_shape(problem) from None
         if problem.code == "retracted":  # legacy clients know only that an id is taken
             raise Problem("id-conflict", problem.detail) from None
         if problem.code == "bad-signature":
@@ -125,6 +135,11 @@ async def answer_post(node: Core, body: bytes, content_type: str) -> Reply:
     if ignored:
         return reply._replace(headers=warned(reply.headers, warning_of(ignored)))
     return reply
+
+
+def _with_shape(problem: Problem) -> Problem:
+    shape = "the body needs three strings in a JSON object: `id`, `raw` (the text) and `signature`"
+    return Problem(problem.code, f"{problem.detail}; {shape}")
 
 
 def _signature_error(signature: str, validator: str) -> str:

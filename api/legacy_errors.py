@@ -26,7 +26,7 @@ _VIDEO_SITE_ERRORS: Final = {"too-many": (429, "Too many requests"), "no-room": 
 
 
 class OriginalAnswer(msgspec.Struct, frozen=True):
-    """The answer to a posted record, or an error, in the format of Dayfly's predecessor. `result` is false if
+    """The answer of `/postNewData`, or an error of `/listAllRecentData`. `result` is false if
     there was an error. `msg` says what happened."""
 
     result: bool

@@ -177,6 +177,7 @@ def memory_rlimits() -> list[int]:
 # In Windows PowerShell, `curl` is an alias of another command.
 CURL: Final = "curl.exe" if sys.platform == "win32" else "curl"
 END_OF_INPUT: Final = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
+LINE_CONTINUES: Final = "^" if sys.platform == "win32" else "\\"
 KILL: Final = "taskkill /F /PID" if sys.platform == "win32" else "kill -9"
 
 

@@ -8,7 +8,7 @@ from typing import Final
 from urllib.parse import parse_qs
 
 from api.access.policy import Policy
-from api.errors import Problem
+from api.errors import ORIGINAL_PATHS, Problem
 
 # An ntfy topic or sequence id.
 NAME: Final = r"[-_A-Za-z0-9]{1,64}"
@@ -26,6 +26,8 @@ WITHOUT_V1: Final = frozenset({"records", "node", "peers", "stream", "ws"})
 
 # Not topics, but their errors have ntfy's format, even where Dayfly does not implement the path.
 NTFY_PATHS: Final = frozenset({"/", "/v1/account", "/v1/config", "/v1/health", "/v1/stats", "/v1/version"})
+
+_CORE_PATHS: Final = {path[1:].lower(): path for path in ORIGINAL_PATHS}
 
 
 class TopicPaths:
@@ -59,7 +61,10 @@ class TopicPaths:
         )
 
     def explain(self, problem: Problem, method: str, path: str) -> Problem:
-        """Return the real cause of a 404 or 405, if the request was meant for a topic. Else `problem`."""
+        """Return the real cause of a 404 or 405, if it was meant for a topic or the core. Else `problem`."""
+        meant = core_path_like(path.rstrip("/").rpartition("/")[2])
+        if meant and problem.code == "not-found":
+            return wrong_path(meant)
         name, *rest = path[1:].split("/")
         posts = method in ("POST", "PUT") and "POST" not in problem.headers.get("allow", "")
         reads = len(rest) == 1 and rest[0] in ("json", "sse", "raw", "ws", "auth")
@@ -84,6 +89,15 @@ class TopicPaths:
 def reserved_name(name: str, headers: dict[str, str] | None = None) -> Problem:
     detail = f"{name!r} cannot be a topic, because the node needs the name; use another"
     return Problem("bad-request", detail, headers, ntfy=40010)
+
+
+def core_path_like(segment: str) -> str:
+    """Return the path of the core's route that has this name in any letter case, or an empty string."""
+    return _CORE_PATHS.get(segment.lower(), "")
+
+
+def wrong_path(right: str) -> Problem:
+    return Problem("not-found", f"no such route; the path is exactly {right}", subcode="no-route")
 
 
 def is_name(text: str) -> bool:

@@ -1,7 +1,7 @@
 """Keep a node that is still copying records from answering as if it had them all.
 
 A record that the node holds is always served. "Not found" becomes 503 `catching-up`. Lists are served as
-they are, for clients that poll, unless the request says `Prefer: caught-up`.
+they are, with a warning, for clients that poll, unless the request says `Prefer: caught-up`.
 
 A node that has had no room for records may lack them for a day. It answers all the same, with a warning.
 So does a node that has dropped damaged records. A list that began without the warning breaks off instead.
@@ -38,6 +38,9 @@ _INCOMPLETE = {
 # These routes answer from the registry, which a full store does not affect.
 _FROM_REGISTRY = ("/v1/status", "/v1/checks", "/v1/pauses")
 
+_NOT_READY = "this node is not ready, so the list may be incomplete; ask again when /readyz answers 200"
+_LISTS = ("/listAllRecentData", "/v1/records", "/v1/files", "/v1/series")
+
 _P = ParamSpec("_P")
 _View = Callable[_P, Awaitable[Response]]
 
@@ -47,15 +50,20 @@ def warn_while_incomplete(routes: Blueprint, node: Core) -> None:
 
     @routes.after_app_request
     async def warn(response: Response) -> Response:
+        if not node.ready and response.status_code < 400 and request.path in _LISTS and _is_read():
+            response.headers.add("warning", warning_header(_NOT_READY))
         if is_incomplete(node) and (response.status_code < 400 or response.status_code == 404):
-            view = current_app.view_functions.get(request.endpoint or "")
-            if Need.READ in needs_of(view) and not request.path.startswith(_FROM_REGISTRY):
+            if _is_read() and not request.path.startswith(_FROM_REGISTRY):
                 cause = "full" if node.cluster.lacks_records else "damaged"
                 response.headers.add("warning", warning_header(_INCOMPLETE[cause]))
                 response.headers["dayfly-incomplete"] = cause
         elif isinstance(response, ListResponse):
             response.pieces = until_damage(node, response.pieces, node.damaged_total)
         return response
+
+
+def _is_read() -> bool:
+    return Need.READ in needs_of(current_app.view_functions.get(request.endpoint or ""))
 
 
 def is_incomplete(node: Core) -> bool:

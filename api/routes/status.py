@@ -255,7 +255,7 @@ def _add_probes(routes: Blueprint, node: Core) -> None:
     @exempt(Exemption.PROBE)
     @operation(ResponseDoc(200, "An empty text.", {PLAIN: TEXT}))
     async def status() -> Response:
-        """Answer 200 without content, for clients of Dayfly's predecessor."""
+        """Answer 200 without content, for clients of the legacy WebSocket broadcaster."""
         return _text("")
 
 

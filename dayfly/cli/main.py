@@ -130,7 +130,10 @@ def cli() -> None:
     """A leaderless peer-to-peer gossip broadcast node: post to any node, read from every node, and after
     24 hours it is gone.
 
-    It also monitors cron jobs and machines, and sends alerts to your phone.
+    \b
+    Every node serves two routes, by default at http://127.0.0.1:8080:
+      POST /postNewData             {"id": ID, "raw": TEXT, "signature": MD5}
+      POST /listAllRecentData       lists what was posted to any node
 
     \b
     Try it:
@@ -138,9 +141,10 @@ def cli() -> None:
       dayfly post hello             post a text to the first node
       dayfly send FILE              put a file on every node
       dayfly list                   show all texts and files
+      dayfly up --lan               run one node; those of a network link up
 
     \b
-    Watch a cron job:
+    It also monitors cron jobs and machines, and alerts your phone:
       dayfly init                   set up this machine; then: dayfly up
       dayfly notify add phone URL   send alarms to ntfy, a chat or a webhook
       dayfly expect backup --within 26h -- ./backup.sh

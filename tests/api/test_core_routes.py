@@ -224,3 +224,57 @@ def test_readers_who_do_not_read_on_cost_little_memory_and_hold_up_nobody(full_n
 def _rest(reader: socket.socket) -> bytes:
     with reader.makefile("rb") as file:
         return file.read()
+
+
+@pytest.mark.parametrize("query", ["", "?wait=not-the-fast-path"])
+@pytest.mark.parametrize(
+    ("line", "body", "right"),
+    [
+        ("POST /PostNewData", '{"id": "a", "raw": "x", "signature": "wrong"}', "/postNewData"),
+        ("PUT /api/postNewData", '{"Raw": "x"}'.encode("utf-16"), "/postNewData"),
+        ("POST /postNewData/", '{"raw": "x"}', "/postNewData"),
+        ("POST /v1/postNewData", '{"raw": "x"}', "/postNewData"),
+        ("POST /api/v1/postnewdata", '{"raw": "x"}', "/postNewData"),
+        ("POST /ListAllRecentData", None, "/listAllRecentData"),
+        ("POST /api/listAllRecentData", "{ }\n", "/listAllRecentData"),
+        ("GET /ListAllRecentData", None, "/listAllRecentData"),
+        ("GET /api/listAllRecentData", None, "/listAllRecentData"),
+    ],
+)
+def test_a_near_miss_is_refused_with_the_right_path(node, line, body, right, query):
+    before = node.records
+    answer = node.ask(*(line + query).split(), body)
+    assert answer.status == 404
+    assert f"the path is exactly {right}" in answer.body.decode()
+    assert node.records == before
+
+
+@pytest.mark.parametrize(
+    ("line", "body", "message"),
+    [
+        ("POST /PostNewData", "raw", "raw"),
+        ("POST /PostNewData", '{"text": "raw"}', '{"text": "raw"}'),
+        ("POST /PostNewData/door", '{"raw": "x"}', '{"raw": "x"}'),
+        ("POST /ListAllRecentData", "[]", "[]"),
+        ("POST /", '{"topic": "ListAllRecentData"}', "triggered"),
+        ("GET /ListAllRecentData/trigger", None, "triggered"),
+    ],
+)
+def test_other_messages_to_such_a_topic_are_published(node, line, body, message):
+    assert json.loads(node.ask(*line.split(), body).body)["message"] == message
+
+
+@pytest.mark.parametrize("body", ['{"data": "hello"}', '{"id": "a", "raw": "x"}', "[]", "hello", ""])
+def test_a_body_of_the_wrong_shape_is_told_all_three_fields(node, body):
+    answer = node.ask("POST", "/postNewData", body)
+    assert answer.status == 400
+    assert "`id`, `raw` (the text) and `signature`" in answer.headers["warning"]
+
+
+def test_a_list_warns_until_the_node_is_ready(node):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        join = f"127.0.0.1:{silent.getsockname()[1]}"
+        with lone_node("--join", join, "--join-timeout", "10m") as starting:
+            for line in ("POST /listAllRecentData", "GET /v1/records"):
+                assert "not ready" in starting.ask(*line.split()).headers["warning"]
+                assert "warning" not in node.wait_ready().ask(*line.split()).headers

@@ -14,6 +14,7 @@ from api.apps.ntfy.bodies import read_form, read_json
 from api.apps.ntfy.later import due_ms_of, ignored_for_checks, is_report, send_later
 from api.apps.ntfy.message_id import ENTROPY_BITS, make_id
 from api.apps.ntfy.messages import Message, answer_of
+from api.apps.ntfy.near_misses import refuse_near_miss
 from api.apps.ntfy.old_login import refuse_old_login
 from api.apps.ntfy.posting import NtfyParams, end_of, record_of
 from api.apps.ntfy.reading import TopicFeeds
@@ -40,6 +41,7 @@ class Publication(NamedTuple):
         base_url: returns this node's URL as the client sees it. That is slow, so call it only for a link.
         rest: set if `body` is only the beginning, and too long for a text.
         length: the size of such a body, if it is known.
+        is_get: whether it is a GET, whose path ends with a verb such as `/publish`.
     """
 
     topic: str
@@ -50,6 +52,7 @@ class Publication(NamedTuple):
     base_url: Callable[[], str]
     rest: Rest | None = None
     length: int | None = None
+    is_get: bool = False
 
 
 class Publishing:
@@ -65,6 +68,8 @@ class Publishing:
 
         The answer's `warning` names ignored fields and an ended check, or has `ONE_COPY`.
         """
+        if not sent.is_get:
+            refuse_near_miss(sent.series or sent.topic, sent.body)
         try:
             return await self._publish_leniently(sent)
         except Problem as problem:

@@ -10,7 +10,7 @@ from werkzeug.routing import BaseConverter
 
 from api.access.client_location import ClientLocation
 from api.access.grant import Need, current_grant, needs
-from api.access.topics import NAME, TopicPaths, is_name
+from api.access.topics import NAME, TopicPaths, core_path_like, is_name, wrong_path
 from api.apps.files.receive import Receiver
 from api.apps.ntfy.account import ANSWER_HEADERS, json_answer
 from api.apps.ntfy.attachments import ONE_COPY, read_beginning
@@ -146,6 +146,7 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
         sent = Publication(
             topic, series, _params(), body, content_type, base_url, None, request.content_length
         )
+        sent = sent._replace(is_get=request.method == "GET")
         sent = within_rights(sent, is_whole=not has_unread_body(request.scope))
         if has_unread_body(request.scope):
             if topic:  # before it takes an upload slot
@@ -227,6 +228,8 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
             return json_answer(PushView({"version": 1}))
         if request.accept_mimetypes.best_match(["text/plain", "text/html"]) == "text/html":
             return Response(b"", 302, {"location": f"/?prefix={topic}/"})
+        if path := core_path_like(topic):
+            raise wrong_path(path)
         raise _no_route(f"if {topic} is a topic, read /{topic}/json")
 
     @routes.get("/<topic:topic>/auth")
@@ -287,7 +290,12 @@ def _add_value(routes: Blueprint, node: Node, paths: TopicPaths) -> None:
         if not (is_name(topic) and is_name(series)) or topic in paths.reserved:
             raise _no_route()
         current_grant().require_read(f"{topic}/{series}")
-        return await answer(node, f"{topic}/{series}")
+        try:
+            return await answer(node, f"{topic}/{series}")
+        except Problem as problem:
+            if problem.code == "not-found" and (path := core_path_like(series)):
+                raise wrong_path(path) from None
+            raise
 
 
 def _params() -> NtfyParams:

@@ -245,7 +245,8 @@ def test_the_page_begins_with_what_people_use_first(node: NodeProcess) -> None:
     """Posting and reading come first. The errors of every route are listed only once."""
     text = node.ask("GET", "/docs").body.decode()
     routes = re.findall(r"<h2><b>(\w+)</b> (.*?)</h2>", text)
-    assert routes[:3] == [("POST", "/v1/records"), ("GET", "/v1/records"), ("PUT", "/v1/records/{id}")]
+    assert [path for _, path in routes[:3]] == ["/postNewData", "/listAllRecentData", "/listAllRecentData"]
+    assert routes[3:6] == [("POST", "/v1/records"), ("GET", "/v1/records"), ("PUT", "/v1/records/{id}")]
     assert text.count(TITLE_BY_CODE["head-too-large"]) == 1
 
 
@@ -256,7 +257,7 @@ def test_the_examples_on_the_page_work_as_printed(node: NodeProcess) -> None:
     examples = [html.unescape(line) for line in re.findall(r"<pre>(.*?)</pre>", text)]
     assert len(examples) >= 5
     for example in examples:
-        assert f" {node.url}/v1/" in example.replace("'", " ")
+        assert f" {node.url}/" in example.replace("'", " ")
         ends = "/stream" not in example
         line = example.replace("curl", "curl -sS --fail" if ends else "curl -sS --fail --max-time 1", 1)
         ended = subprocess.run(["/bin/sh", "-c", line], capture_output=True, timeout=30, check=False)
