@@ -2,6 +2,14 @@
 
 The room has *parts*, which the store's caller names. Each part has its own limits, so that a job that fails
 every second cannot keep a dead machine from being reported.
+
+The layers above deal with a full store like this:
+
+1. Admission lets the records of nodes use the room for alarms, if `node/apps/alerts/members/alarm_parts.py`
+   finds their check or member. A report without room travels as its entry instead (`PlanTracker.on_no_room`).
+2. `cluster/broadcast/full_stores.py` tells the peers, which then send only what the store still takes.
+3. `node/apps/alerts/members/health.py` publishes a node's troubles, for the status, destinations and
+   heartbeats. To add a kind, append a function to `Health.checks`.
 """
 
 from collections import Counter
