@@ -92,10 +92,12 @@ def test_the_page(tmp_path):
         assert check("db/weekly") is None
 
         assert page.run("import Client") == "garden/mower paused\ngarden/pump up\n"
-        page.run("jobs/export")
-        assert check("jobs/copy").state == "up"
-        assert check("jobs/export").cron == "30 2 * * 1-5"
-        assert '"resumed":1' in page.run("/v1/pauses")
+
+        with following("docs/reference/checks.md", pi) as reference:
+            reference.run("jobs/export")
+            assert check("jobs/copy").state == "up"
+            assert check("jobs/export").cron == "30 2 * * 1-5"
+            assert '"resumed":1' in reference.run("/v1/pauses")
 
 
 def test_systemd_accepts_the_units(tmp_path):

@@ -6,7 +6,11 @@ import pytest
 
 from tests.processes import ROOT
 
-PAGES = sorted({*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")})
+PAGES = sorted(
+    page
+    for pattern in ("*.md", "docs/**/*.md", "scripts/**/*.md", "tests/**/*.md")
+    for page in ROOT.glob(pattern)
+)
 each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
 
@@ -57,3 +61,13 @@ def test_pages_and_anchors_that_the_product_names_exist():
         named.update((str(path.relative_to(ROOT)), link) for link in links)
     assert ("scripts/deploy/dayfly.service", "docs/deploy/systemd.md") in named
     assert [(path, link) for path, link in sorted(named) if not resolves(ROOT / "README.md", link)] == []
+
+
+def test_decisions_and_examples_that_the_product_names_exist():
+    """A comment may name a decision by its number alone."""
+    named = set()
+    for path in shipped_files():
+        text = path.read_text(errors="replace")
+        named.update(re.findall(r"docs/(?:[\w/]+/\d{4}|examples/\w+\.\w+)", text))
+    assert "docs/decisions/0004" in named
+    assert [start for start in sorted(named) if not any(ROOT.glob(f"{start}*"))] == []

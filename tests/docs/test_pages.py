@@ -11,6 +11,7 @@ from contextlib import chdir
 
 import pytest
 
+from tests.dayfly.commands import COMMAND
 from tests.docs.pages import Machine, closed_cluster, following
 from tests.doctor import PATIENT_DOCTOR
 from tests.foreign import need
@@ -63,8 +64,8 @@ def test_machines(tmp_path):
         return {row.name: row.state for row in client.status().machines}
 
     desk = Machine(tmp_path / "desk")
-    with hook() as (url, _), closed_cluster(tmp_path, "nas", "laptop") as (nas, laptop), desk.node:
-        places = {"https://ntfy.sh": url.rpartition("/")[0], "--remove laptop": "--remove attic --yes"}
+    with closed_cluster(tmp_path, "nas", "laptop") as (nas, laptop), desk.node:
+        places = {"--remove laptop": "--remove attic --yes"}
         client = nas.client()
         with following("docs/machines.md", nas, places) as page:
             line = page.run("dayfly invite").strip()
@@ -73,7 +74,6 @@ def test_machines(tmp_path):
             desk.start()
             wait_until(lambda: states().get("desk") == "up", "the new machine is a member")
             assert "desk" in page.run("dayfly peers")
-            page.run("notify add")
 
             laptop.kill()
             laptop.type("""sed -i 's/^name = .*/name = "attic"/' .config/dayfly/dayfly.toml""")
@@ -207,7 +207,8 @@ def test_troubleshooting(nas):
     assert json.loads(printed.splitlines()[-1])["ok"]
 
 
-def test_http(nas):
+def test_http(nas, tmp_path):
+    """Only the example with a token runs on the closed node. The others need no set-up."""
     text = (ROOT / "docs/reference/http.md").read_text()
 
     def check_fields(request):
@@ -215,9 +216,13 @@ def test_http(nas):
         shown = text.partition(f"{request}\n")[2].partition("```")[0]
         assert set(re.findall(r'"(\w+)":', page.run(request))) == set(re.findall(r'"(\w+)":', shown))
 
-    (nas.home / "notes.txt").write_text("buy milk")
-    with following("docs/reference/http.md", nas, {"curl ": "curl --fail "}) as page:
-        assert '"raw":"buy milk"' in page.run("notes.txt")
+    reader = Machine(tmp_path / "reader")
+    with (
+        running(*COMMAND, "up", "--multicast", "off", *reader.options.split(), port=reader.port),
+        following("docs/reference/http.md", reader, {"curl ": "curl --fail "}) as page,
+    ):
+        assert '"raw":"buy milk' in page.run("notes.txt")
+        assert '"result":"stored"' in nas.type(f"NODE={nas.url}\n{page.take('token add')}")
         check_fields("}}' $NODE/v1/records")
         check_fields("@batch.ndjson $NODE/v1/records")
         assert '"warning":"`ttl` was ignored' in page.run("TTL: 0")

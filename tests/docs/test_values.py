@@ -28,8 +28,9 @@ def test_the_page(tmp_path):
         assert "call the plumber" in page.run("dayfly post --in")
         assert plans() == ["put out the bins"]
         assert page.run("import Client").startswith("12.5 1\ngarden/beans ")
-        assert '"raw":"21.5"' in page.run("?history=1")
-        page.run("at=friday")
+        with following("docs/reference/values.md", nas) as reference:
+            assert '"raw":"21.5"' in reference.run("?history=1")
+            reference.run("at=friday")
         assert plans() == ["put out the bins", "put out the bins"]
 
         wait_until(told, "the threshold rings")
