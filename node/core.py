@@ -37,6 +37,7 @@ from node.data.saved_tokens import SavedTokens
 from node.names.new_name import new_name
 from node.process.clock import system_clock, wall_clock_of
 from node.process.loop_lag import LoopLag
+from node.replication.conflict_log import ConflictLog
 from node.replication.replica import StoreReplica
 from node.replication.waiting import Waiters
 from node.schema.node import JournalView
@@ -103,6 +104,7 @@ class Core(StoreReplica):
         self.started = clock()
         self.lag = LoopLag(time.perf_counter, time.thread_time)
         self.bus = EventBus()
+        self.bus.listen(ConflictLog(clock).on_events)
         self.http_urls: list[str] = []
         self.expired_total = 0
         self._last_addresses: list[str] = []
