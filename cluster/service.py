@@ -185,7 +185,7 @@ class ClusterService:
 
     def least_offsets_ms(self) -> list[int]:
         """Return how far each linked peer's clock is ahead of ours at least, given the error of measuring."""
-        return [p.offset_ms - round((p.rtt_ms or 0) / 2) - 1 for p in self.engine.membership.peers.values()]
+        return [peer.least_offset_ms - 1 for peer in self.engine.membership.peers.values()]
 
     def joins_to(self, keys: Sequence[str]) -> set[str]:
         """Return the `--join` entries that lead to the nodes with these names, addresses or ids."""
@@ -454,11 +454,12 @@ class ClusterService:
             self.feed(io.NameResolved(join, (), str(error)))
 
     async def _dial(self, address: str) -> None:
-        failed = await self._connector.dial(address)
-        if failed is not None:
-            if not failed.refused:
-                self.clock_disputes.failed(address)
-            self.feed(failed)
+        await self._connector.dial(address, on_failure=self._dial_failed)
+
+    def _dial_failed(self, failed: io.DialFailed) -> None:
+        if not failed.refused:
+            self.clock_disputes.failed(failed.address)
+        self.feed(failed)
 
     async def _run_link(self, link: Link) -> None:
         """Run a link or a data connection to its end. An error ends only that."""
@@ -489,7 +490,7 @@ class ClusterService:
         self.clock_disputes.linked(link.address)
         reason = "cancelled"
         try:
-            self.feed(io.LinkUp(link.hello, link.ours, link.address, link.dialled))
+            self.feed(io.LinkUp(link.hello, link.ours, link.address, link.dialled, link.rtt_s))
             reason = await link.run(self._intake.handle)
         except FrameError as error:
             reason = self.engine.membership.ban(link.peer, str(error), self._clock())

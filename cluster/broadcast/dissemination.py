@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Sequence
 from random import Random
 from zlib import crc32
 
-from cluster.broadcast.origin_watch import ALIVE_AFTER_S, OriginWatch
+from cluster.broadcast.origin_watch import ALIVE_AFTER_S, ORIGIN_SILENCE_S, OriginWatch
 from cluster.broadcast.plumtree import Plumtree
 from cluster.broadcast.pull import GRAFT_S_START, Pull
 from cluster.membership.member_list import MemberList
@@ -125,16 +125,18 @@ class Dissemination:
         """Offer facts that did not come along their trees."""
         self._queue_ihave(FACTS, self._node_id, facts, now)
 
-    def received(self, event: RecordsReceived, now: Now) -> list[Effect]:
+    def received(self, event: RecordsReceived, now: Now, silence_s: float = ORIGIN_SILENCE_S) -> list[Effect]:
+        """Pass on a peer's records. `silence_s` is `ORIGIN_SILENCE_S` for that link."""
         effects: list[Effect] = []
         admitted = event.admitted
         if event.origin:
             self._pull.pushed(event.peer, event.origin, now.s)
         expected = self._pull.arrived(admitted.stored, now.s)
         if event.origin == event.peer and not (event.mesh or self.partial):
-            self._origins.pushed(event.peer, (), now.s)  # a short-lived record delays `Alive`, like any other
+            # A short-lived record delays `Alive`, like any other.
+            self._origins.pushed(event.peer, (), now.s + silence_s)
         if event.mesh == self._mesh and not self.partial:  # the origin sends them to all our peers, too
-            self._origins.pushed(event.peer, admitted.stored, now.s)
+            self._origins.pushed(event.peer, admitted.stored, now.s + silence_s)
         # Records that were copied page by page are old. A node that lacks them copies them itself.
         elif admitted.stored and not event.of_page:
             effects += self._forward(event, expected, now)

@@ -13,7 +13,7 @@ from cluster.protocol.messages import IHAVE_DIGESTS_MAX
 # A machine that loses power closes no link, yet all nodes must have its records within a second.
 ALIVE_AFTER_S = 0.35
 
-# From the last push until the origin is presumed dead.
+# From the last push until the origin is presumed dead, on a LAN.
 ORIGIN_SILENCE_S = 0.6
 
 
@@ -23,12 +23,13 @@ class OriginWatch:
         self._due_s: dict[bytes, float] = {}
         self.deadline_s: float | None = None  # when to call `silent` next
 
-    def pushed(self, origin: bytes, digests: Iterable[bytes], now_s: float) -> None:
+    def pushed(self, origin: bytes, digests: Iterable[bytes], due_s: float) -> None:
+        """Note an origin's push. It is presumed dead if nothing follows until `due_s`."""
         if origin not in self._digests:
             # 150 kB. Older gaps are left to anti-entropy.
             self._digests[origin] = deque(maxlen=IHAVE_DIGESTS_MAX)
         self._digests[origin].extend(digests)
-        self._due_s[origin] = now_s + ORIGIN_SILENCE_S
+        self._due_s[origin] = due_s
         self.deadline_s = min(self._due_s.values())
 
     def stop_waiting(self, origin: bytes) -> None:

@@ -5,14 +5,18 @@ its value open, and iroh-gossip uses 80 ms. Here it is four times the longest re
 its record, and doubles on a duplicate: an early request costs a second copy, a late one costs time only if
 the pusher has died.
 
+A peer may drop a request, so an unanswered one goes to the next announcer, or to the same one again. But no
+request is repeated while the peer's answers arrive, be it only as parts of a frame.
+
 The table is divided into shares: one for each announcing peer, and one (b"") for what reconciliation *found*,
 so that false announcements cannot crowd that out.
 """
 
 from collections import Counter, OrderedDict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from cluster.membership.peers import Peer
 from cluster.protocol.messages import FACTS
 
 # About 20 MB.
@@ -38,7 +42,7 @@ GRAFT_FACTOR = 4.0
 # would request records that are in flight.
 GAP_FADE = 0.99
 
-# Before the next announcer is asked.
+# Before the next announcer is asked, on a LAN.
 ASK_TIMEOUT_S = 3.0
 
 # After a push, further records of that origin are expected from the same peer for so long. With less, starved
@@ -68,6 +72,7 @@ class _Missing:
     due_s: float  # when to request the record (again)
     announcers: list[bytes] = field(default_factory=list[bytes])  # the peers that say they have the record
     asked: bytes | None = None  # the peer that we have asked for the record
+    asked_s: float = 0.0
     tries: int = 0
 
 
@@ -80,7 +85,8 @@ class PullRequest:
 
 
 class Pull:
-    def __init__(self) -> None:
+    def __init__(self, peers: Mapping[bytes, Peer]) -> None:
+        self._peers = peers  # a live view
         self._missing: OrderedDict[bytes, _Missing] = OrderedDict()
         self._slots: Counter[bytes] = Counter()  # table slots in use, by `_Missing.share`
         self._requested: Counter[bytes] = Counter()  # by peer
@@ -100,6 +106,11 @@ class Pull:
     @property
     def found(self) -> int:
         return self._slots[b""]
+
+    @property
+    def asked_peers(self) -> Collection[bytes]:
+        """The peers that owe an answer."""
+        return self._requested.keys()
 
     @property
     def graft_s(self) -> float:
@@ -254,6 +265,7 @@ class Pull:
                     self._waiting = True
                 continue  # all announcers are busy; `_answered` calls `_wake` when one is free
             entry.asked, entry.due_s = peer, now_s + ASK_TIMEOUT_S
+            entry.asked_s = now_s
             entry.tries += 1
             self._requested[peer] += 1
             request = requests.setdefault(peer, PullRequest(peer))
@@ -267,12 +279,21 @@ class Pull:
 
     def _expected_s(self, entry: _Missing) -> float:
         """Return until when the record may still come without a new request."""
-        if entry.asked is not None:  # the time counts from the peer's last delivery
-            return self._delivered_s.get(entry.asked, 0.0) + ASK_TIMEOUT_S
+        if entry.asked is not None:
+            since_s = max(entry.asked_s, self._delivered_s.get(entry.asked, 0.0))
+            return self._due_s(entry, entry.asked, since_s, ASK_TIMEOUT_S)
         # A link keeps the order of records. So while the peer pushes other records of the same origin, this
         # one is late but not lost (docs/decisions/0008).
         pushed_s = self._pushed_s.get(entry.pusher, {}).get(entry.origin)
-        return 0.0 if pushed_s is None else min(pushed_s, entry.heard_s + BEHIND_S_MAX) + STREAM_S
+        if pushed_s is None:
+            return 0.0
+        return self._due_s(entry, entry.pusher, min(pushed_s, entry.heard_s + BEHIND_S_MAX), STREAM_S)
+
+    def _due_s(self, entry: _Missing, sender: bytes, since_s: float, lan_s: float) -> float:
+        """Return until when to wait for `sender`. A slow link gets no more time if a fast one can serve."""
+        if any(peer != sender and not self._peers[peer].is_slow for peer in entry.announcers):
+            return since_s + lan_s
+        return self._peers[sender].due_s(since_s, lan_s)
 
     def _choose(self, entry: _Missing) -> bytes | None:
         """Pick an announcer round-robin, skipping those at `REQUESTED_MAX`."""

@@ -13,6 +13,7 @@ from typing import assert_never
 from cluster.broadcast.confirmations import Confirmations
 from cluster.broadcast.dissemination import Dissemination
 from cluster.broadcast.full_stores import FullStores
+from cluster.broadcast.origin_watch import ORIGIN_SILENCE_S
 from cluster.broadcast.pull import Pull
 from cluster.discovery.beacon import BeaconSchedule
 from cluster.engine.contacts import PAUSE_S, ContactLog, Contacts
@@ -77,8 +78,8 @@ class Engine:
     def __init__(self, node_id: bytes, config: EngineConfig, holdings: Holdings, rng: Random) -> None:
         self.node_id = node_id
         self._rng = rng
-        self._pull = Pull()
         self.membership = Membership(node_id, config.join, rng)
+        self._pull = Pull(self.membership.peers)
         self._candidates = self.membership.candidates
         self._candidates.remember(config.saved)
         self.members = MemberList(node_id)
@@ -101,7 +102,13 @@ class Engine:
         # Linked peers below `LABELS_PROTOCOL`, each described for users.
         self._old_peers: dict[bytes, str] = {}
         self._reconciliation = Reconciliation(
-            self._peers, holdings, self._pull, rng, config.ttl_ms, config.sync_interval_s
+            self.membership.peers,
+            holdings,
+            self._pull,
+            self.topology,
+            rng,
+            ttl_ms=config.ttl_ms,
+            sync_interval_s=config.sync_interval_s,
         )
         self.full_stores = FullStores(self.membership.peers, holdings, self._reconciliation, config.ttl_ms)
         self._pings = Pings(self.membership, self._reconciliation, holdings, self._link_state)
@@ -391,7 +398,9 @@ class Engine:
         ours, theirs = event.ours.records, event.hello.records
         self._readiness.link_up(event)
         # Only the side that runs a session learns that it is complete, so a starting node always runs one.
-        if theirs and (not self.ready or (ours, self.node_id) < (theirs, peer)):
+        # On a slow link, each side fetches for itself.
+        is_ours = (ours, self.node_id) < (theirs, peer) or self.membership.peers[peer].is_slow
+        if theirs and (is_ours or not self.ready):
             effects += self._reconciliation.join(peer, theirs, now)
         return effects
 
@@ -428,9 +437,10 @@ class Engine:
             return []
         self.membership.heard(event.peer, now)
         admitted = event.admitted
-        effects = self._dissemination.received(event, now)
+        silence_s = self.membership.peers[event.peer].timeout_s(ORIGIN_SILENCE_S)
+        effects = self._dissemination.received(event, now, silence_s)
         effects += self.confirmations.holdings_changed((*admitted.stored, *admitted.lost))
-        effects += self._reconciliation.received(event, now) + self._reconciliation.resume()
+        effects += self._reconciliation.received(event, now) + self._reconciliation.resume(now)
         if admitted.full:
             effects += self.full_stores.dropped(now)
         if admitted.rejected:
@@ -442,14 +452,16 @@ class Engine:
     def _message_received(self, peer: bytes, message: Message | None, now: Now) -> list[Effect]:
         if peer not in self._peers:
             return []  # we have already closed the link
-        self.membership.heard(peer, now)
+        self.membership.heard(peer, now, is_part=message is None)
+        if (message is None or isinstance(message, m.Ping | m.Pong)) and self.membership.peers[peer].is_slow:
+            self._dissemination.alive(peer)  # Its `Alive` may have overtaken its pushes.
         match message:
             case None:
                 self._reconciliation.alive(peer, now)
                 return []
             case m.IHave():
                 # Without an origin, these are what a peer's session found. The pages bring them anyway.
-                if message.origin or not self._reconciliation.fetching:
+                if message.origin or not self._reconciliation.pages_cover(peer, now):
                     self._dissemination.ihave(peer, message, now)
                 return []
             case m.Gone():

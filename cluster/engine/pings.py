@@ -2,17 +2,24 @@
 
 Ping and pong carry a fingerprint of the sender's records; a mismatch starts a reconciliation. `lag_ms` is the
 lag of the sender's event loop.
+
+A message that has waited makes its sender's clock look behind, but never ahead. So a ping gives only a lower
+bound of the clocks' offset, and a pong, whose round trip is known, gives both bounds. The estimate moves only
+as far as the bounds force it, so delay is never taken for a wrong clock.
 """
 
 from collections.abc import Iterable
 
 from cluster.membership.link_state import LinkState
-from cluster.membership.peers import Membership, Peer
+from cluster.membership.peers import Membership, OpenPing, Peer
 from cluster.protocol.compatibility import clock_refusal
 from cluster.protocol.engine_io import CloseLink, Effect, Now, Send
 from cluster.protocol.items import Holdings
 from cluster.protocol.messages import Ping, Pong
 from cluster.sync.reconciliation import Reconciliation
+
+# If a ping looks older than its way explains, by more than this, a ping of our own measures the peer's clock.
+DOUBT_MS = 50
 
 
 class Pings:
@@ -45,42 +52,52 @@ class Pings:
         return effects
 
     def probe(self, nodes: Iterable[bytes], lag_ms: int, now: Now) -> list[Effect]:
-        """Ping these peers now, unless a ping is on its way: a second one would void its pong."""
+        """Ping these peers now, unless a ping is on its way."""
         peers = self._membership.peers
-        idle = [node for node in nodes if node in peers and peers[node].ping_sent_s is None]
+        idle = [node for node in nodes if node in peers and not peers[node].open_pings]
         return [Send(node, self._make_ping(peers[node], lag_ms, now)) for node in idle]
 
     def ping(self, node_id: bytes, ping: Ping, lag_ms: int, now: Now) -> list[Effect]:
         peer = self._membership.peers[node_id]
-        peer.pinged_s, peer.clock_ms = now.s, ping.wall_ms
         if ping.rtt_us:
-            peer.rtt_ms = ping.rtt_us / 1000
-        peer.lag_ms, peer.records, peer.offset_ms = ping.lag_ms, ping.records, ping.wall_ms - now.wall_ms
+            _note_round_trip(peer, ping.rtt_us / 1_000_000)
+        _note_status(peer, ping, now)
+        measuring: list[Effect] = []
+        if peer.offset_ms - peer.least_offset_ms > DOUBT_MS + peer.round_trip.rto_s * 1000:
+            measuring = self.probe([node_id], lag_ms, now)
+        else:
+            peer.pinged_s = now.s
         fingerprint = self._reconciliation.fingerprint(
             ping.wall_ms - ping.lower_age_ms, ping.wall_ms - ping.upper_age_ms
         )
         table = self._link_state.table_for(node_id) if self._link_state.differs(ping.topology) else []
         pong = Pong(ping.seq, now.wall_ms, lag_ms, len(self._holdings), fingerprint, bool(table))
-        return [Send(node_id, pong), *table, *self._compare(node_id, fingerprint == ping.fingerprint, now)]
+        same = fingerprint == ping.fingerprint
+        return [Send(node_id, pong), *measuring, *table, *self._compare(node_id, same, now)]
 
     def pong(self, node_id: bytes, pong: Pong, now: Now) -> list[Effect]:
         peer = self._membership.peers[node_id]
         peer.clock_ms = pong.wall_ms
-        if pong.seq != peer.ping_seq or peer.ping_sent_s is None:
+        if all(sent.seq != pong.seq for sent in peer.open_pings):
             return []
-        rtt_s, peer.ping_sent_s, peer.pinged_s = now.s - peer.ping_sent_s, None, now.s
-        peer.rtt_ms, peer.lag_ms, peer.records = rtt_s * 1000, pong.lag_ms, pong.records
-        peer.offset_ms = pong.wall_ms - (peer.ping_sent_wall_ms + int(rtt_s * 500))
-        same = self._reconciliation.fingerprint(*peer.ping_window_ms) == pong.fingerprint
+        sent = peer.open_pings.popleft()
+        while sent.seq != pong.seq:  # A peer answers in order.
+            sent = peer.open_pings.popleft()
+        rtt_s = now.s - sent.sent_s
+        _note_round_trip(peer, rtt_s)
+        _note_status(peer, pong, now)
+        peer.offset_ms = min(peer.offset_ms, peer.least_offset_ms + round(rtt_s * 1000))
+        peer.pinged_s = now.s
+        same = self._reconciliation.fingerprint(*sent.window_ms) == pong.fingerprint
         table = self._link_state.table_for(node_id) if pong.topology_differs else []
         return table + self._compare(node_id, same, now)
 
     def _make_ping(self, peer: Peer, lag_ms: int, now: Now) -> Ping:
         lower_age_ms, upper_age_ms = self._reconciliation.window_ages_ms(max(-peer.offset_ms, 0))
         peer.ping_seq += 1
-        peer.ping_sent_s, peer.ping_sent_wall_ms = now.s, now.wall_ms
-        peer.ping_window_ms = (now.wall_ms - lower_age_ms, now.wall_ms - upper_age_ms)
-        fingerprint = self._reconciliation.fingerprint(*peer.ping_window_ms)
+        window_ms = (now.wall_ms - lower_age_ms, now.wall_ms - upper_age_ms)
+        peer.open_pings.append(OpenPing(peer.ping_seq, now.s, window_ms))
+        fingerprint = self._reconciliation.fingerprint(*window_ms)
         held = len(self._holdings)
         rtt_us = int((peer.rtt_ms or 0.0) * 1000)
         return Ping(
@@ -109,3 +126,16 @@ class Pings:
             return []
         ours = (len(self._holdings), self._membership.node_id) < (peer.records, node_id)
         return self._reconciliation.differs(node_id, now, ours=ours)
+
+
+def _note_round_trip(peer: Peer, rtt_s: float) -> None:
+    peer.rtt_ms = rtt_s * 1000
+    peer.round_trip.add(rtt_s)
+
+
+def _note_status(peer: Peer, message: Ping | Pong, now: Now) -> None:
+    peer.lag_ms = message.lag_ms
+    peer.records = message.records
+    peer.clock_ms = message.wall_ms
+    peer.least_offset_ms = message.wall_ms - now.wall_ms
+    peer.offset_ms = max(peer.offset_ms, peer.least_offset_ms)

@@ -19,6 +19,7 @@ from cluster.files.routes import FILES_FEATURE as FILES_FEATURE
 from cluster.files.routes import SETTLE_S, SETTLE_S_MAX, Routes
 from cluster.files.swarm import AskPeer, Swarm
 from cluster.links.frames import PEER_WRITE_BYTES, FrameStream
+from cluster.links.handshake import HANDSHAKE_TIMEOUT_S
 from cluster.links.link import Link
 from cluster.links.transport import LinkError, send_now
 from cluster.membership.topology import Topology
@@ -33,8 +34,12 @@ _log = Logger("dayfly.cluster")
 # The values of `Hello.line`: the role of the dialler.
 ASKS, ANSWERS = "asks", "answers"
 
-# Fails a request, and closes an idle connection.
-SILENCE_S: Final = 10.0
+# Without a byte, a request fails after so long. That discards the unfinished chunk, and TCP on a crowded link
+# stalls for many seconds. A dead peer is noticed sooner, since data connections end with their link.
+SILENCE_S: Final = 60.0
+
+# The side that asks closes an idle connection. The other side cannot tell when its last answer has arrived.
+IDLE_S: Final = 10.0
 
 # Under a rate limit, one write carries this much time's worth of bytes.
 PACE_S: Final = 0.02
@@ -220,7 +225,7 @@ class DataConnections:
             _send_asks(partner.asking, asks)
             partner.asked.notify()
         elif len(partner.asks) == len(asks):
-            partner.connect_due_s = now_s + SILENCE_S
+            partner.connect_due_s = now_s + HANDSHAKE_TIMEOUT_S
             if partner.link.dialled:
                 self._open(partner, ASKS)
             else:
@@ -261,7 +266,7 @@ class DataConnections:
                 nursery.start_soon(self._settle, partner, asks, answers, turn)
             else:
                 await partner.asked.wait()
-            with trio.move_on_after(SILENCE_S):
+            with trio.move_on_after(IDLE_S):
                 while not partner.asks:
                     await partner.asked.wait()
 
@@ -316,11 +321,8 @@ class DataConnections:
     async def _answer(self, connection: FrameStream) -> None:
         asks: deque[AskChunk] = deque()
         while True:
-            with trio.move_on_after(6 * SILENCE_S):
-                while not asks:
-                    asks += [_expect(message, AskChunk) for message in await connection.receive()]
-            if not asks:
-                return
+            while not asks:
+                asks += [_expect(message, AskChunk) for message in await connection.receive()]
             if contents := self._take_small(asks):
                 found = await self._chunk_store.read_small(contents)
                 self.totals["bytes_out"] += sum(len(data or b"") for data in found)

@@ -1,7 +1,7 @@
 """Dial and accept connections, shake hands, and remember refusals for users."""
 
-from collections import Counter
 from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
 
 import trio
 from cachetools import LRUCache
@@ -13,7 +13,9 @@ from cluster.links.frames import FrameStream
 from cluster.links.handshake import HANDSHAKE_TIMEOUT_S, Invited, Refused, shake_hands
 from cluster.links.invitations import Invitations
 from cluster.links.link import Link
+from cluster.links.slots import Slot, Slots
 from cluster.links.transport import LinkError, PortClosed, dial, remote_host, socket_ends
+from cluster.membership.dial_limits import DIAL_S
 from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import DialFailed
 from cluster.protocol.messages import Hello
@@ -22,11 +24,8 @@ from eventbus.log import Logger
 
 _log = Logger("dayfly.cluster")
 
-# Concurrent inbound handshakes. Further connections are closed at once.
-HANDSHAKES_MAX = 64
-
-# Half of the total, so that one host (or /64) cannot keep others out.
-HANDSHAKES_PER_ADDRESS_MAX = 32
+# A handshake has two round trips, with more bytes than the connect. It is overdue after twice as many.
+HANDSHAKE_RTTS = 4
 
 REFUSALS_MAX = 64
 
@@ -58,29 +57,55 @@ class Connector:
         self._run_link = run_link
         self._security = security
         self._invitations = invitations
-        self._handshakes: Counter[str] = Counter()  # by `counted_address` of the peer
+        self._inbound = Slots()  # by `counted_address` of the peer
+        self._outbound = Slots()
         self.refused_total = 0
         self.on_clock_refusal: Callable[[str, Refused, bool], None] = lambda *_: None
         self.refusals: LRUCache[str, tuple[str, str]] = LRUCache(REFUSALS_MAX)  # (code, reason) by address
         self._logged = LogLimit(REFUSALS_MAX)
 
-    async def dial(self, address: str, role: str = "") -> DialFailed | None:
-        """Run a link until it ends, or return why none came up. A `role` makes it a data connection."""
-        try:
-            with trio.fail_after(HANDSHAKE_TIMEOUT_S):
-                stream = await dial(address)
-        except LinkError as error:
-            return DialFailed(address, str(error), port_closed=isinstance(error, PortClosed))
-        except trio.TooSlowError:
-            return DialFailed(address, f"no answer within {HANDSHAKE_TIMEOUT_S:.0f} s")
-        try:
-            link = await self._introduce(stream, address, dialled=True, role=role)
-            if isinstance(link, DialFailed):
-                return link
-            await self._run_link(link)
-            return None
-        finally:
-            await trio.aclose_forcefully(stream)
+    async def dial(
+        self, address: str, role: str = "", on_failure: Callable[[DialFailed], None] = lambda _: None
+    ) -> None:
+        """Run a link until it ends. A `role` makes it a data connection.
+
+        `on_failure` is told when the dial has failed or is overdue (`DIAL_S`). An overdue dial goes on, and
+        is reported again only if a node answers and no link comes of it.
+        """
+        overdue = trio.CancelScope(deadline=trio.current_time() + DIAL_S)
+        outcome: Link | DialFailed = DialFailed(address, f"no answer within {DIAL_S:.0f} s")
+        is_reported = False
+
+        async def report_overdue() -> None:
+            nonlocal is_reported
+            with overdue:
+                await trio.sleep_forever()
+            if isinstance(outcome, DialFailed):
+                is_reported = True
+                on_failure(outcome)
+
+        async with AsyncExitStack() as streams:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(report_overdue)
+                with self._outbound.take(address + role) as slot:
+                    began_s = trio.current_time()
+                    stream = await _connect(address)
+                    if isinstance(stream, DialFailed):
+                        outcome = stream
+                    else:
+                        streams.push_async_callback(trio.aclose_forcefully, stream)
+                        connect_s = trio.current_time() - began_s
+                        wait_s = max(DIAL_S, HANDSHAKE_RTTS * connect_s)
+                        overdue.deadline = trio.current_time() + wait_s
+                        outcome = DialFailed(address, f"no handshake within {wait_s:.0f} s")
+                        outcome = await self._introduce(
+                            stream, address, slot, dialled=True, role=role, connect_s=connect_s
+                        )
+                nursery.cancel_scope.cancel()
+            if isinstance(outcome, Link):
+                await self._run_link(outcome)
+            elif not is_reported or outcome.refused or outcome.is_self or outcome.node_id:
+                on_failure(outcome)
 
     async def accept(self, stream: trio.SocketStream) -> None:
         try:
@@ -88,32 +113,30 @@ class Connector:
                 host = remote_host(stream)
             except LinkError:
                 return  # the peer is gone already
-            counted = counted_address(host)
-            if (
-                self._handshakes.total() >= HANDSHAKES_MAX
-                or self._handshakes[counted] >= HANDSHAKES_PER_ADDRESS_MAX
-            ):
-                self.refused_total += 1
-                return
-            self._handshakes[counted] += 1
-            try:
-                link = await self._introduce(stream, host, dialled=False)
-            except Invited as invited:
-                if self._invitations is not None:
-                    await self._invitations.serve(stream, invited, host)
-                return
-            finally:
-                self._handshakes[counted] -= 1
-                self._handshakes += Counter()  # removes addresses with a count of 0
-            if isinstance(link, DialFailed):
-                self.refused_total += 1
-            else:
+            link = None
+            with self._inbound.take(counted_address(host)) as slot:
+                try:
+                    link = await self._introduce(stream, host, slot, dialled=False)
+                except Invited as invited:
+                    if self._invitations is not None:
+                        await self._invitations.serve(stream, invited, host, slot)
+                    return
+            if isinstance(link, Link):
                 await self._run_link(link)
+            else:
+                self.refused_total += 1
         finally:
             await trio.aclose_forcefully(stream)
 
     async def _introduce(
-        self, stream: trio.SocketStream, address: str, *, dialled: bool, role: str = ""
+        self,
+        stream: trio.SocketStream,
+        address: str,
+        slot: Slot,
+        *,
+        dialled: bool,
+        role: str = "",
+        connect_s: float = 0.0,
     ) -> Link | DialFailed:
         """Shake hands. `address` is the one dialled, or the bare IP address of an inbound peer."""
         try:
@@ -122,10 +145,18 @@ class Connector:
             return DialFailed(address, str(error))
         channel = self._security.channel(dialled=dialled)
         connection, ours = FrameStream(stream, channel), replace(self._hello(host), line=role, local=local)
+
+        def judge(theirs: Hello) -> tuple[str, str] | None:
+            refusal = self._judge(ours, theirs, dialled)
+            slot.is_authenticated = refusal is None
+            if (
+                refusal is None and dialled
+            ):  # Of two links, each side might close the one that the other keeps.
+                self._outbound.cancel_rivals(slot)
+            return refusal
+
         try:
-            theirs = await shake_hands(
-                connection, ours, lambda theirs: self._judge(ours, theirs, dialled), dialled=dialled
-            )
+            theirs, rtt_s = await shake_hands(connection, ours, judge, dialled=dialled, connect_s=connect_s)
             key = self._security.key_of(channel)
             if key is None:
                 raise Refused("key", "the peer's key was just removed from our key file", theirs)
@@ -140,7 +171,15 @@ class Connector:
         self.refusals.pop(address, None)
         self.refusals.pop(host, None)  # noted without a port if the peer was refused before its hello
         return Link(
-            connection, theirs, ours, address, dialled=dialled, replica=self._replica, key=key, remote=remote
+            connection,
+            theirs,
+            ours,
+            address,
+            dialled=dialled,
+            replica=self._replica,
+            key=key,
+            remote=remote,
+            rtt_s=rtt_s,
         )
 
     def _refused(self, address: str, refused: Refused, ours: Hello) -> DialFailed:
@@ -154,3 +193,13 @@ class Connector:
         if self._logged.allows(trio.current_time(), (address, refused.code)):
             _log.warning("link refused", address=address, code=refused.code, reason=refused.reason)
         return DialFailed(address, refused.reason, refused=True)
+
+
+async def _connect(address: str) -> trio.SocketStream | DialFailed:
+    try:
+        with trio.fail_after(HANDSHAKE_TIMEOUT_S):
+            return await dial(address)
+    except LinkError as error:
+        return DialFailed(address, str(error), port_closed=isinstance(error, PortClosed))
+    except trio.TooSlowError:
+        return DialFailed(address, f"no answer within {HANDSHAKE_TIMEOUT_S:.0f} s")

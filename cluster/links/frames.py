@@ -10,7 +10,7 @@ from socket import IPPROTO_TCP
 import trio
 
 from cluster.links.encryption import TLS_RECORD_BYTES, TlsChannel
-from cluster.links.transport import LinkError, link_errors, receive_some
+from cluster.links.transport import LinkError, link_errors, receive_some, send_some
 from cluster.protocol.codec import FRAME_BYTES_MAX, HELLO_BYTES_MAX, FrameError, FrameReader
 from cluster.protocol.messages import Message
 from cluster.system import read_socket, read_socket_into, tune, wake_after
@@ -25,14 +25,13 @@ FRAMES_MAX = 256
 UNKNOWN_FRAMES_MAX = 16
 
 PEER_WRITE_BYTES = 64 * 1024
-# For each `PEER_WRITE_BYTES`, so a peer must read about 50 kbit/s.
-WRITE_TIMEOUT_S = 10.0
+
+# Without any progress. Pings notice a dead peer much sooner, so this ends only one that talks but does not
+# read. A kernel takes bytes in steps of up to 64 KiB, and TCP on a crowded link stalls for many seconds.
+WRITE_TIMEOUT_S = 60.0
 
 # Encrypted or decrypted per turn: a third of a chunk.
 TLS_BULK_BYTES = 352 * 1024
-
-# Without progress on a chunk. The peer may be waiting for its disk.
-BULK_TIMEOUT_S = 60.0
 
 # Scheduler passes that a busy link yields. A response to a client takes about six. While a peer sent 42,000
 # records/s, a post took 22 ms with one pass and 3 ms with three (1.8 ms without the peer). On an idle loop
@@ -129,7 +128,7 @@ class FrameStream:
                 rest = data[start : start + self._bulk_bytes]
                 rest = rest if self.tls is None else memoryview(self.tls.seal(rest))
                 while rest:
-                    with trio.fail_after(BULK_TIMEOUT_S):
+                    with trio.fail_after(WRITE_TIMEOUT_S):
                         rest = rest[await self._socket().send(rest) :]
 
     def _socket(self) -> trio.socket.SocketType:
@@ -154,7 +153,7 @@ class FrameStream:
         return data
 
     async def write_sealed(self, data: bytes) -> None:
-        view = memoryview(data)
-        for start in range(0, len(data), PEER_WRITE_BYTES):
+        rest = memoryview(data)
+        while rest:
             with link_errors(), trio.fail_after(WRITE_TIMEOUT_S):
-                await self.stream.send_all(view[start : start + PEER_WRITE_BYTES])
+                rest = rest[await send_some(self.stream, rest[:PEER_WRITE_BYTES]) :]

@@ -20,9 +20,9 @@ from cluster.links.transport import LinkError
 from cluster.protocol.codec import EncryptedError, FrameError, encode
 from cluster.protocol.messages import Bye, ClockClaim, Hello, Message, Ready
 
-# For the connect, and again for the handshake: ten round trips around the world. It also bounds how long a
-# silent stranger holds a slot.
-HANDSHAKE_TIMEOUT_S = 3.0
+# For the connect and the handshake together: three round trips of 3 s, and two losses. `slots.py` keeps
+# silent strangers from using that time against peers.
+HANDSHAKE_TIMEOUT_S = 30.0
 
 # Sent in plaintext, so that a node without a key can read it.
 WE_ENCRYPT = Bye(
@@ -36,7 +36,7 @@ WE_ARE_OPEN = Bye("open", "this node has no cluster key")
 # its Unix time in ms (8 bytes, big-endian). Its certificate has shown that time already, but `ssl` does not
 # return a certificate that it refuses.
 _TIME_MARK = b"dayfly-time-1"
-TIME_WAIT_S = 1.0
+TIME_WAIT_S = 10.0
 
 # A member sends its `ClockClaim` just before that, because earlier releases look only at the last bytes.
 _CLAIM_MARK = b"dayfly-claim-1"
@@ -104,16 +104,19 @@ async def shake_hands(
     judge: Callable[[Hello], tuple[str, str] | None],
     *,
     dialled: bool,
-) -> Hello:
-    """Return the peer's `Hello`, or raise Refused or Invited; the caller must then close the connection.
+    connect_s: float = 0.0,
+) -> tuple[Hello, float]:
+    """Return the peer's `Hello`, and the seconds that the answer to ours took.
 
-    `judge` returns (code, reason) to refuse the peer, or None.
+    Raises Refused or Invited; the caller must then close the connection.
+    `judge` returns (code, reason) to refuse the peer, or None. `connect_s` is the time that is used up.
     """
     theirs: Hello | None = None
     try:
-        with trio.fail_after(HANDSHAKE_TIMEOUT_S):
+        with trio.fail_at(trio.current_time() + HANDSHAKE_TIMEOUT_S - connect_s):
             if connection.tls is not None:
                 await _start_tls(connection, connection.tls, dialled=dialled)
+            sent_s = trio.current_time()
             if dialled:
                 await _send(connection, ours)
             theirs = _expect(await connection.receive_one(), Hello)
@@ -121,6 +124,7 @@ async def shake_hands(
             if refusal is None:
                 connection.allow_large_frames()
             if refusal is None and not dialled:
+                sent_s = trio.current_time()
                 await _send(connection, ours)
                 _expect(await connection.receive_one(), Ready)
             if refusal is not None:
@@ -151,7 +155,7 @@ async def shake_hands(
         raise Refused("failed", f"handshake failed: {error}", theirs) from error
     if refusal is not None:
         raise Refused(*refusal, theirs)
-    return theirs
+    return theirs, trio.current_time() - sent_s
 
 
 def _time_bytes(ours: Hello) -> bytes:

@@ -75,7 +75,10 @@ class Intake:
         self.records_total += len(records)
         admitted = self._replica.admit(records, link.peer.hex())
         if isinstance(message, Push):
-            self._feed(RecordsReceived(link.peer, admitted, message.origin, mesh=message.mesh))
+            stamp_ms = records[-1].time_stamp if records else 0
+            self._feed(
+                RecordsReceived(link.peer, admitted, message.origin, mesh=message.mesh, stamp_ms=stamp_ms)
+            )
             if message.origin:
                 link.count_admitted(records)
             return

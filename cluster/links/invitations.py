@@ -18,6 +18,7 @@ from cluster.keys.invitation import Invitation, InvitationBook
 from cluster.links.encryption import TlsChannel, TlsError, make_context
 from cluster.links.frames import FrameStream
 from cluster.links.handshake import HANDSHAKE_TIMEOUT_S, INVITE_SUFFIX, Invited
+from cluster.links.slots import Slot
 from cluster.links.transport import LinkError, dial
 from cluster.protocol.engine_io import Now
 from eventbus.log import Logger
@@ -29,9 +30,6 @@ VERSION = 1
 GUEST_BYTES_MAX = 4 * 1024
 # Room for the hashes of a full token table.
 REPLY_BYTES_MAX = 4 * 1024 * 1024
-
-CONNECT_S_MAX = 5.0
-EXCHANGE_S_MAX = 20.0
 
 # A fatal `unrecognized_name` alert (RFC 8446, section 6).
 _UNKNOWN_NAME = bytes([21, 3, 3, 0, 2, 2, 112])
@@ -149,7 +147,7 @@ class Invitations:
         now = self._clock()
         self._book.withdraw(reason, now.s, now.wall_ms)
 
-    async def serve(self, stream: trio.SocketStream, invited: Invited, host: str) -> None:
+    async def serve(self, stream: trio.SocketStream, invited: Invited, host: str, slot: Slot) -> None:
         key = self._book.key(invited.name)
         # OSError: too many open files for a TLS context.
         with trio.move_on_after(HANDSHAKE_TIMEOUT_S) as limit, contextlib.suppress(LinkError, OSError):
@@ -158,7 +156,9 @@ class Invitations:
                 return
             talk = _Talk(stream, key, self._clock().wall_ms, dialled=False)
             await talk.start(invited.arrived)
-            limit.deadline = trio.current_time() + EXCHANGE_S_MAX
+            slot.is_authenticated = True
+            # The time begins anew, because a reply that is cut off has still used up the invitation.
+            limit.deadline = trio.current_time() + HANDSHAKE_TIMEOUT_S
             await talk.send(Reply())
             guest = await talk.receive(Guest, GUEST_BYTES_MAX)
             await talk.send(self._answer(invited.name, guest, host))
@@ -193,7 +193,7 @@ async def accept_invitation(invitation: Invitation, guest: Guest, wall_ms: int) 
     async with contextlib.AsyncExitStack() as streams:
         talk, address = await _reach(invitation, wall_ms, streams)
         try:
-            with trio.fail_after(EXCHANGE_S_MAX):
+            with trio.fail_after(HANDSHAKE_TIMEOUT_S):
                 await talk.send(guest)
                 reply = await talk.receive(Reply, REPLY_BYTES_MAX)
         except (LinkError, trio.TooSlowError) as error:
@@ -209,7 +209,7 @@ async def _reach(
 ) -> tuple[_Talk, str]:
     """Try all addresses at once, and return the first whose node proves that it knows the secret."""
     reached: list[tuple[_Talk, str]] = []
-    errors = dict.fromkeys(invitation.addresses, LinkError(f"no answer within {CONNECT_S_MAX:.0f} s"))
+    errors = dict.fromkeys(invitation.addresses, LinkError(f"no answer within {HANDSHAKE_TIMEOUT_S:.0f} s"))
 
     async def attempt(address: str) -> None:
         try:
@@ -223,7 +223,7 @@ async def _reach(
             reached.append((talk, address))
             nursery.cancel_scope.cancel()
 
-    with trio.move_on_after(CONNECT_S_MAX):
+    with trio.move_on_after(HANDSHAKE_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
             for each in invitation.addresses:
                 nursery.start_soon(attempt, each)

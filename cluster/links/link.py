@@ -38,6 +38,7 @@ class Link:
         replica: Replica,
         key: str = "",
         remote: str = "",
+        rtt_s: float = 0.0,
     ) -> None:
         self.hello = hello
         self.peer = hello.node_id
@@ -45,6 +46,7 @@ class Link:
         self.address = address
         self.remote = remote  # the other end of the socket, `ip:port`
         self.dialled = dialled
+        self.rtt_s = rtt_s  # of the handshake
         self.key = key  # the fingerprint of the cluster key that the peer uses; empty if not encrypted
         self.outbox = Outbox(replica)
         self.window = SendWindow()
@@ -201,7 +203,7 @@ class Link:
         self._idle = False
         self._has_work.notify()
 
-    # If one write takes longer than `WRITE_TIMEOUT_S`, the link ends, because half a frame may be sent.
+    # If a write stalls for `WRITE_TIMEOUT_S`, the link ends, because half a frame may be sent.
     async def _write(self) -> None:
         while self._bye is None or self._drain:
             if not (self._unsent or self.outbox.queued_bytes) and self.outbox.gather():

@@ -72,6 +72,14 @@ async def receive_some(stream: trio.abc.Stream, bytes_max: int, *, expected: boo
     return bytes(await stream.receive_some(bytes_max))
 
 
+async def send_some(stream: trio.abc.Stream, data: memoryview) -> int:
+    """Wait until the kernel takes some of the bytes, and return the count. A non-socket stream takes all."""
+    if isinstance(stream, trio.SocketStream):
+        return await stream.socket.send(data)
+    await stream.send_all(data)
+    return len(data)
+
+
 def send_now(stream: trio.abc.Stream, data: bytes) -> int:
     """Write what the kernel takes without blocking, and return the count; 0 for a non-socket stream."""
     if not isinstance(stream, trio.SocketStream):

@@ -7,6 +7,11 @@ source of addresses therefore has its own limit.
 from collections.abc import Collection
 from dataclasses import dataclass
 
+# A dial without an answer counts as failed after so long, so a dead address holds up neither other dials nor
+# readiness, and a new dial does not wait for TCP's backoff. The connection may still become a link until
+# `HANDSHAKE_TIMEOUT_S`.
+DIAL_S = 3.0
+
 DIALS_IN_FLIGHT_MAX = 8
 # Addresses from peers and earlier links. This and the next leave slots for `--join`.
 MEMBER_DIALS_MAX = 6

@@ -2,16 +2,24 @@
 
 A failed machine or network only falls silent. So a silent peer is pinged after 2 to 5 s, and its link is
 closed 4 s later.
+
+Slow is not lost. Each timeout on a link is named by its value on a LAN, and `Peer.timeout_s` stretches it by
+the link's round trip. It counts from the last progress, which includes a part of a frame.
 """
 
+from collections import deque
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from math import inf
 from random import Random
+from typing import NamedTuple
 
 from cachetools import TTLCache
 
 from cluster.address import is_loopback
 from cluster.membership.candidates import Candidates
+from cluster.membership.round_trip import RoundTrip
+from cluster.protocol.compatibility import hello_offset_ms
 from cluster.protocol.engine_io import LinkUp, Now
 from cluster.protocol.messages import LOOPBACK_FEATURE, Hello
 
@@ -26,8 +34,25 @@ HIGHER_ID_PINGS_LATER_S = 0.5
 
 # A busy peer is pinged too, because pings also compare clocks and records.
 PING_BUSY_S = 5.0
-# Both count from when the ping was due.
-SUSPECT_AFTER_S, CLOSE_AFTER_S = 2.0, 4.0
+# From when the ping was due. The peer is suspected after half of the time.
+CLOSE_AFTER_S = 4.0
+
+# A timeout lets TCP lose a segment twice: it waits one RTO, then two, and the answer takes a fourth.
+TIMEOUT_RTOS = 4
+# The ceiling, which bounds how late a dead peer behind a slow link is noticed.
+TIMEOUT_S_MAX = 30.0
+
+# How long one frame can postpone an answer. The largest takes 140 s at 64 kbit/s, and may share the link.
+FRAME_S_MAX = 600.0
+
+# A link is slow if no round trip was shorter than this. NATS compresses from the same figure on.
+LOCAL_RTT_S_MAX = 0.010
+# A local link is slow too while a queue makes its round trips longer than this.
+CROWDED_RTT_S = 2.0
+
+# Unanswered pings that are remembered. One goes every `PING_AFTER_S`, also while the largest frame arrives.
+OPEN_PINGS_MAX = 128
+
 # A timer that is so late means that this node was paused or suspended, so its peers are not to blame.
 STALL_S = 0.5
 
@@ -39,6 +64,12 @@ REJECTS_MAX = 3
 
 BAN_S = 60.0
 BANS_MAX = 1024
+
+
+class OpenPing(NamedTuple):
+    seq: int
+    sent_s: float
+    window_ms: tuple[int, int]  # the span of time in which it compares the records
 
 
 @dataclass(slots=True)
@@ -54,12 +85,14 @@ class Peer:
     ping_later_s: float = 0.0  # how much longer we wait before a ping than the peer does
     quiet_s: float = PING_AFTER_S  # how long the peer may be silent before we ping it
     ping_seq: int = 0  # the number of our last ping
-    # None once our last ping is answered
-    ping_sent_s: float | None = None
-    ping_sent_wall_ms: int = 0
-    ping_window_ms: tuple[int, int] = (0, 0)  # the span of time in which the last ping compared the records
+    open_pings: deque[OpenPing] = field(default_factory=lambda: deque(maxlen=OPEN_PINGS_MAX))
+    frame_s: float = inf  # when the frame began of which only a part has arrived
+    pushed_s: float = -inf  # when the peer last pushed a record
+    pushed_ms: int = 0  # the time stamp of that record
+    round_trip: RoundTrip = field(default_factory=RoundTrip)
     rtt_ms: float | None = None  # the last round trip time
     offset_ms: int = 0  # how far the peer's clock is ahead of ours
+    least_offset_ms: int = 0  # the same at least, however long its last message has travelled
     clock_ms: int = 0  # the peer's wall clock in its latest ping or pong
     lag_ms: int = 0  # the delay of the peer's event loop
     records: int = 0
@@ -74,14 +107,40 @@ class Peer:
     @property
     def ping_due_s(self) -> float:
         due_s = min(self.heard_s + self.quiet_s, self.pinged_s + PING_BUSY_S) + self.ping_later_s
-        return due_s if self.ping_sent_s is None else max(due_s, self.ping_sent_s + PING_AFTER_S)
+        return max(due_s, self.open_pings[-1].sent_s + PING_AFTER_S) if self.open_pings else due_s
 
     @property
     def close_s(self) -> float:
-        return self.heard_s + self.quiet_s + CLOSE_AFTER_S
+        return self.heard_s + self.quiet_s + self.timeout_s(CLOSE_AFTER_S)
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether the link is anything but fast and local."""
+        trip = self.round_trip
+        return trip.least_s > LOCAL_RTT_S_MAX or max(trip.smoothed_s, self._pong_late_s) > CROWDED_RTT_S
+
+    @property
+    def _pong_late_s(self) -> float:
+        """For how long other bytes have arrived in place of a pong. A filling queue shows here first."""
+        return self.heard_s - self.open_pings[0].sent_s if self.open_pings else 0.0
+
+    def timeout_s(self, lan_s: float) -> float:
+        """Return how long to wait on this link for what gets `lan_s` on a LAN."""
+        rto_s = max(self.round_trip.rto_s, self._pong_late_s)
+        return max(lan_s, min(TIMEOUT_RTOS * rto_s, TIMEOUT_S_MAX))
+
+    def due_s(self, since_s: float, lan_s: float) -> float:
+        """Return when an answer that is awaited since `since_s` is overdue."""
+        return self.after_frame_s(since_s + self.timeout_s(lan_s))
+
+    def after_frame_s(self, due_s: float) -> float:
+        """Postpone a deadline while a frame arrives that began before it, since that may be the answer."""
+        if self.frame_s > due_s:
+            return due_s
+        return max(due_s, min(self.close_s, self.frame_s + FRAME_S_MAX))
 
     def state(self, now_s: float) -> str:
-        return "suspect" if now_s - self.heard_s >= self.quiet_s + SUSPECT_AFTER_S else "up"
+        return "suspect" if now_s - self.heard_s >= self.quiet_s + self.timeout_s(CLOSE_AFTER_S) / 2 else "up"
 
 
 class Membership:
@@ -136,8 +195,10 @@ class Membership:
             now.s,
             ping_later_s=0.0 if self.node_id < peer else HIGHER_ID_PINGS_LATER_S,
             records=hello.records,
-            offset_ms=hello.wall_ms - now.wall_ms,
+            offset_ms=hello_offset_ms(event.ours, hello, now.wall_ms, event.rtt_s),
+            least_offset_ms=hello.wall_ms - now.wall_ms,
         )
+        self.peers[peer].round_trip.add(event.rtt_s)
         if self.peers[peer].dialable:
             self.candidates.link_up(peer, event.address)
 
@@ -145,8 +206,11 @@ class Membership:
         if self.peers.pop(peer, None) is not None:
             self.candidates.link_down(peer, reason, now)
 
-    def heard(self, peer: bytes, now: Now) -> None:
-        self.peers[peer].heard_s = now.s
+    def heard(self, peer: bytes, now: Now, *, is_part: bool = False) -> None:
+        """Note that a frame, or a part of one, has arrived."""
+        known = self.peers[peer]
+        known.heard_s = now.s
+        known.frame_s = min(known.frame_s, now.s) if is_part else inf
 
     def rejected(self, peer: bytes, count: int, now: Now) -> str | None:
         """Count invalid records. Return the reason for a ban, or None."""

@@ -24,7 +24,17 @@ def incompatible(ours: Hello, theirs: Hello, wall_ms: int) -> tuple[str, str] | 
     if theirs.rules != ours.rules:
         rules = f"{theirs.rules!r} and {ours.rules!r}"
         return "rules", f"the rules for records differ: {rules}; use the same on every node"
-    return clock_refusal(theirs.wall_ms - wall_ms)
+    return clock_refusal(hello_offset_ms(ours, theirs, wall_ms))
+
+
+def hello_offset_ms(ours: Hello, theirs: Hello, wall_ms: int, rtt_s: float = 0.0) -> int:
+    """Return how far the peer's clock is ahead of ours, without what the handshake's delay can explain.
+
+    Each side stamps its `Hello` when the connection opens, so the two moments are less than `rtt_s` apart.
+    """
+    least_ms = theirs.wall_ms - wall_ms
+    most_ms = theirs.wall_ms - ours.wall_ms + round(rtt_s * 1000)
+    return max(least_ms, min(most_ms, 0))
 
 
 def clock_refusal(offset_ms: int) -> tuple[str, str] | None:

@@ -35,6 +35,7 @@ class LinkUp(Struct, frozen=True):
     ours: Hello
     address: str
     dialled: bool
+    rtt_s: float = 0.0  # how long the answer to our `Hello` took
 
 
 class LinkDown(Struct, frozen=True):
@@ -62,6 +63,7 @@ class RecordsReceived(Struct, frozen=True):
     last: bytes | None = None  # the key after which the next page begins, if it is time to ask for that page
     more: bool = False  # whether the peer has more records after this page
     mesh: int = 0  # see `Push.mesh`
+    stamp_ms: int = 0  # the time stamp of the last record, if they came in a `Push`
 
 
 class RecordsPosted(Struct, frozen=True):

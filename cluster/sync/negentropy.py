@@ -66,6 +66,7 @@ class Step(NamedTuple):
         have: the keys that only we hold.
         need: the digests that only the peer holds.
         beyond: a bound above which we hold nothing and the peer much, so that copying beats comparing.
+        gap: the lower bound of the first range in which we hold nothing and the peer something.
     """
 
     message: bytes | None
@@ -73,6 +74,7 @@ class Step(NamedTuple):
     # If `have` reached its limit, we may have some of these too.
     need: list[bytes]
     beyond: bytes | None = None
+    gap: bytes | None = None
 
 
 class Negentropy:
@@ -123,7 +125,7 @@ class Negentropy:
         difference = _Difference(len(self._items) if have_max is None else have_max)
         out = self._answer(message, difference)
         next_message = out.message() if out.says_something else None
-        return Step(next_message, difference.have, list(difference.need), difference.beyond)
+        return Step(next_message, difference.have, list(difference.need), difference.beyond, difference.gap)
 
     def _answer(self, message: bytes, difference: "_Difference | None") -> RangeWriter:
         # `difference` is None on the responder.
@@ -220,6 +222,7 @@ class _Difference:
         self.have: list[bytes] = []
         self.need: dict[bytes, None] = {}
         self.beyond: bytes | None = None
+        self.gap: bytes | None = None
         self._have_max = have_max
         self._nothing: tuple[bytes, bytes] | None = None  # the last span in which we have no keys
 
@@ -227,6 +230,8 @@ class _Difference:
         if not nothing_here:
             self._nothing = None
             return
+        if self.gap is None:
+            self.gap = lower
         if self._nothing is not None and self._nothing[1] == lower:
             lower = self._nothing[0]
         self._nothing = lower, theirs.upper

@@ -1,20 +1,22 @@
 """Schedule and run anti-entropy sessions.
 
 A *session* reconciles one time window with one peer (`negentropy.py`): we pull what we lack, and announce
-what the peer lacks. A node that lacks most records first copies them in pages. Only one session runs at a
-time, or the same record could be pulled from two peers.
+what the peer lacks. A node that lacks most records first copies them in pages. The copy begins where its own
+records end, so it keeps its progress without any saved state. `turns.py` says when a session must wait.
 
 A session starts when a link comes up (`joining`), when a ping's fingerprint differs, and in a periodic round
 over the peers that still differ. A full node starts none for a difference, and its peers start few with it.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
 from random import Random
 
 from cluster.broadcast.dissemination import announce
 from cluster.broadcast.pull import SHARE_MAX, Pull
+from cluster.membership.peers import Peer
+from cluster.membership.topology import Topology
 from cluster.protocol.engine_io import CloseLink, Effect, Now, RecordsReceived, Send, earliest
 from cluster.protocol.items import Holdings, Items
 from cluster.protocol.messages import IHAVE_DIGESTS_MAX, Fetch, Reconcile, Reconciled
@@ -22,6 +24,7 @@ from cluster.sync.catch_up import FRUITLESS, CatchUp
 from cluster.sync.negentropy import FINE, Negentropy, fingerprint
 from cluster.sync.negentropy_wire import NegentropyError
 from cluster.sync.session import Session
+from cluster.sync.turns import Turns
 from validator import FUTURE_MS_MAX, key_bound
 
 # With 10^6 records an answer takes 7 to 10 ms; at 12 KiB 13 to 20 ms, at 64 KiB 60 to 100 ms (measured).
@@ -33,13 +36,15 @@ STABLE_AGE_MS = 2_000
 # Nor are those about to expire, which one side may have dropped. Twice the allowed clock skew.
 MARGIN_MS_MAX = 2 * FUTURE_MS_MAX
 
-# A session pauses while more of its records than this are outstanding.
+# A session whose peer owes records pauses while more found records than this are outstanding.
 PULL_BACKLOG_MAX = 8_192
 
 # Per session: 256 KiB, and all that the peer's pull table takes. It finds the rest in a session of its own.
 # Unlimited, a peer with a full store would get 200,000 useless digests each time: 5.9 MB, and two stalls of
 # 60 ms.
 ANNOUNCED_MAX = SHARE_MAX
+# The same on a slow link, where the peer is probably receiving those records already.
+SLOW_ANNOUNCED_MAX = 32
 
 # Exponential backoff per peer. Some differences cannot be repaired, as with a full store, and must not keep
 # both nodes busy.
@@ -69,10 +74,12 @@ class _History:
 class Reconciliation:
     def __init__(
         self,
-        peers: Collection[bytes],
+        peers: Mapping[bytes, Peer],
         holdings: Holdings,
         pull: Pull,
+        topology: Topology,
         rng: Random,
+        *,
         ttl_ms: int,
         sync_interval_s: float,
     ) -> None:
@@ -87,7 +94,8 @@ class Reconciliation:
         # The peers that wait for a regular comparison. Even a full one may have the only copy of a record.
         self._round: list[bytes] = []
         self._round_ends_s = 0.0
-        self._session: Session | None = None
+        self._sessions: dict[bytes, Session] = {}
+        self._turns = Turns(peers, self._sessions, topology, holdings, pull)
         self._joins: dict[bytes, int] = {}  # peers to compare with soon: number of records
         self._history: dict[bytes, _History] = {}  # only peers whose records differed
         self.catch_up = CatchUp()
@@ -108,24 +116,29 @@ class Reconciliation:
         """Whether no session is running or queued for a new link, and all that was found has arrived."""
         # Records that peers only announced are ignored. Otherwise a peer could announce records that do not
         # exist, and this node would never be ready.
-        return self._session is None and not self._joins and not self._pull.found
+        return not self._sessions and not self._joins and not self._pull.found
 
     @property
     def session_peer(self) -> bytes | None:
-        return self._session.peer if self._session else None
-
-    @property
-    def fetching(self) -> bool:
-        return self._session is not None and self._session.fetching
+        """The peer of the oldest session that runs."""
+        return next(iter(self._sessions), None)
 
     @property
     def deadline_s(self) -> float | None:
-        return earliest(self._round_s, self._session.deadline_s) if self._session else self._round_s
+        due_s = self._round_s
+        for peer, session in self._sessions.items():
+            due_s = earliest(due_s, session.deadline_s(self._peers[peer]))
+        return due_s
+
+    def pages_cover(self, peer: bytes, now: Now) -> bool:
+        """Return whether a running copy probably brings what this peer holds."""
+        is_fetching = any(session.fetching for session in self._sessions.values())
+        return is_fetching and not self._turns.may_start(peer, now.s)
 
     def is_comparing(self, peer: bytes) -> bool:
         """Whether a session over all records is queued or runs, or what one found may be on its way."""
-        session = self._session
-        running = session is not None and session.joining and session.peer == peer
+        session = self._sessions.get(peer)
+        running = session is not None and session.joining
         return running or peer in self._joins or (self._pulling and self._pull.found > 0)
 
     def cannot_agree(self, peer: bytes) -> bool:
@@ -168,14 +181,16 @@ class Reconciliation:
     def gone(self, peer: bytes, digests: Sequence[bytes], now: Now) -> list[Effect]:
         self._pull.gone(peer, digests, now.s)
         self.catch_up.gone(peer, digests)
-        return self.resume()
+        return self.resume(now)
 
     def differs(self, peer: bytes, now: Now, *, ours: bool) -> list[Effect]:
         """Note a mismatch for the next round. If it is `ours` to initiate, start at once where possible."""
         history = self._history.setdefault(peer, _History())
-        if not ours or self._session or now.s < history.next_s or self._pull.paused(now.s):
+        if not ours or now.s < history.next_s or self._pull.paused(now.s):
             return []
-        return [] if self._rests(peer, now) else self._start(peer, now, joining=False)
+        if self._rests(peer, now) or not self._turns.may_start(peer, now.s):
+            return []
+        return self._start(peer, now, joining=peer in self._joins)
 
     def set_full(self, peer: bytes, now: Now, *, is_full: bool) -> None:
         """Note what a peer says of its store."""
@@ -193,8 +208,7 @@ class Reconciliation:
         self.full_peers.pop(peer, None)
         self._history.pop(peer, None)
         self.catch_up.link_down(peer, now.s)
-        if self._session and self._session.peer == peer:
-            self._session = None
+        self._sessions.pop(peer, None)
         return self._next(now)
 
     def reconcile(self, peer: bytes, message: Reconcile) -> list[Effect]:
@@ -209,20 +223,23 @@ class Reconciliation:
         return [Send(peer, Reconciled(message.lower_ms, message.upper_ms, answer))]
 
     def reconciled(self, peer: bytes, message: Reconciled, now: Now) -> list[Effect]:
-        session = self._session
-        if session is None or session.peer != peer or session.held is not None:
+        session = self._sessions.get(peer)
+        if session is None or session.held is not None:
             return []  # belongs to a session that we gave up
         if (message.lower_ms, message.upper_ms) != (session.lower_ms, session.upper_ms):
             return []  # the same, but a new session has begun
         self.bytes_in += len(message.message)
+        if self._overlaps_pushes(session, now):
+            return self._finish(session, now)
         session.answered(now.s)
         items = self._holdings.window(session.lower_ms, session.upper_ms)
         try:
             _check_length(message.message)
-            have_max = min(ANNOUNCED_MAX - session.announced, IHAVE_DIGESTS_MAX)
+            announced_max = SLOW_ANNOUNCED_MAX if self._peers[peer].is_slow else ANNOUNCED_MAX
+            have_max = min(max(announced_max - session.announced, 0), IHAVE_DIGESTS_MAX)
             step = _negentropy(items).reconcile(message.message, have_max)
         except NegentropyError as error:
-            self._session = None
+            del self._sessions[session.peer]
             return [CloseLink(peer, "bad-sync", str(error)), *self._next(now)]
         need = [d for d in step.need if not self._holdings.has(d)]  # an id may be listed twice
         self.found_total += len(step.have) + len(need)
@@ -230,11 +247,14 @@ class Reconciliation:
         effects = announce(peer, b"", [key[8:] for key in step.have])
         if self._pull.paused(now.s):
             self.catch_up.store_full()
-            return effects + self._finish(now)
+            return effects + self._finish(session, now)
         if need:
             self._pulling = session.joining or (self._pulling and self._pull.found > 0)
             self._pull.announced(peer, b"", need, now.s, at_once=True, found=True)
         beyond = None if session.fetched else step.beyond
+        if session.seeks_gap and step.message is not None:
+            beyond = step.gap or b""
+        session.seeks_gap = False
         if session.joining:
             self.catch_up.found(peer, need, last=beyond is None and step.message is None)
         if beyond is not None:
@@ -246,18 +266,22 @@ class Reconciliation:
             # An earlier session has left out the last records that the peer took.
             if full is not None and session.begun_s > full.since_s + STABLE_AGE_MS / 1000:
                 full.rests_until_s = now.s + FULL_REST_S
-            return effects + self._finish(now)
+            return effects + self._finish(session, now)
         session.held = step.message
-        return effects + self.resume()
+        return effects + self.resume(now)
 
     def received(self, event: RecordsReceived, now: Now) -> list[Effect]:
         self.catch_up.received(event, now.s)
-        session = self._session
-        if session is None or session.peer != event.peer:
+        if event.origin and event.stamp_ms:
+            self._peers[event.peer].pushed_s = now.s
+            self._peers[event.peer].pushed_ms = event.stamp_ms
+        session = self._sessions.get(event.peer)
+        if session is None:
             return []
         stored = event.admitted.stored
         if stored and not event.origin:
             session.brought(len(stored), len(event.admitted.large), now.s)
+            session.answered(now.s)
         if not event.of_page:
             session.alive(now.s)
             return []
@@ -269,59 +293,78 @@ class Reconciliation:
         if event.last is None:
             return []
         if event.more and event.last <= session.after:
-            self._session = None
+            del self._sessions[session.peer]
             reason = "link closed: the peer said that it has more records, but did not send them"
             return [CloseLink(event.peer, "bad-sync", reason), *self._next(now)]
-        full, little = event.admitted.full, session.brings_little(now.s)
-        if event.more and not (full or little or event.last >= key_bound(session.upper_ms)):
+        enough = event.admitted.full or self._overlaps_pushes(session, now)
+        little = session.brings_little(now.s) or bool(event.admitted.known and not event.admitted.stored)
+        if event.more and not (enough or little or event.last >= key_bound(session.upper_ms)):
             return [self._fetch(session, event.last)]
         # Compare the rest, to request only the missing records.
         session.fetching, session.fetched = False, not little
         return self._initiate(session)
 
     def alive(self, peer: bytes, now: Now) -> None:
-        if self._session is not None and self._session.peer == peer:
-            self._session.alive(now.s)
+        if peer in self._sessions:
+            self._sessions[peer].alive(now.s)
 
-    def resume(self) -> list[Effect]:
-        """Continue a paused session once the pull backlog allows."""
-        session = self._session
-        if session is None or session.held is None or self._pull.found > PULL_BACKLOG_MAX:
-            return []
-        message, session.held = session.held, None
-        return self._send(session, message)
-
-    def tick(self, now: Now) -> list[Effect]:
+    def resume(self, now: Now) -> list[Effect]:
+        """Continue or start the sessions that have waited for the pull backlog."""
         effects: list[Effect] = []
-        session = self._session
-        if session and session.held is not None and self._pull.found:
-            session.answered(now.s)  # we paused the session, so the peer is not late
-        if session and now.s >= session.deadline_s:
-            if session.fruitless(now.s):
-                self.catch_up.give_up(session.peer, FRUITLESS)
-            again = session.joining and not session.fruitless(now.s)
-            if again and session.peer_records > len(self._holdings):
-                self._joins[session.peer] = 0  # try again after the other peers
-            effects += self._finish(now)
-        if self._round_s is None or now.s >= self._round_s:
-            self._round_s = now.s + self._sync_interval_s
-            unequal = [p for p in self._peers if p in self._history and not (session and session.peer == p)]
-            self._rng.shuffle(unequal)
-            self._round = [p for p in dict.fromkeys(self._round + unequal) if p in self._history]
-            self._round_ends_s = inf  # the time counts from the round's first session
+        for peer, session in self._sessions.items():
+            is_busy = self._pull.found > PULL_BACKLOG_MAX and peer in self._pull.asked_peers
+            if session.held is not None and not is_busy:
+                effects += self._send(session, session.held)
+                session.held = None
+        if self._joins and not (self._sessions or self._pull.found):
             effects += self._next(now)
         return effects
 
+    def tick(self, now: Now) -> list[Effect]:
+        effects: list[Effect] = []
+        running = dict(self._sessions)
+        for session in running.values():
+            effects += self._check_limits(session, now)
+        if self._round_s is None or now.s >= self._round_s:
+            self._round_s = now.s + self._sync_interval_s
+            unequal = [p for p in self._peers if p in self._history and p not in running]
+            self._rng.shuffle(unequal)
+            self._round = [p for p in dict.fromkeys(self._round + unequal) if p in self._history]
+            self._round_ends_s = inf  # the time counts from the round's first session
+        return effects + self._next(now)
+
     # --- sessions ---------------------------------------------------------------------------------------
+
+    def _check_limits(self, session: Session, now: Now) -> list[Effect]:
+        """End the session if its time is up."""
+        if session.held is not None and self._pull.found:
+            session.answered(now.s)  # we paused the session, so the peer is not late
+        if now.s < session.deadline_s(self._peers[session.peer]):
+            return []
+        if session.fruitless(now.s):
+            self.catch_up.give_up(session.peer, FRUITLESS)
+        elif session.joining and session.peer_records > len(self._holdings):
+            self._joins[session.peer] = 0  # try again after the other peers
+        return self._finish(session, now)
+
+    def _overlaps_pushes(self, session: Session, now: Now) -> bool:
+        """Return whether the session would fetch records that are being pushed."""
+        if session.joining or session.peer in self.full_peers:
+            return False
+        pushed_ms = self._turns.pushed_until_ms(session.peer, now.s)
+        return pushed_ms is not None and pushed_ms < session.upper_ms
 
     def _next(self, now: Now) -> list[Effect]:
         """Start the next session: new peers first, and of those the one with the most records."""
-        if self._session:
+        if new := [peer for peer in self._joins if self._turns.may_start(peer, now.s)]:
+            return self._start(max(new, key=lambda p: self._joins[p]), now, joining=True)
+        if now.s >= self._round_ends_s or self._pull.paused(now.s):
             return []
-        if self._joins:
-            return self._start(max(self._joins, key=lambda p: self._joins[p]), now, joining=True)
-        while self._round and now.s < self._round_ends_s and not self._pull.paused(now.s):
-            if (peer := self._round.pop(0)) in self._history and not self._rests(peer, now):
+        for peer in list(self._round):
+            if peer not in self._history or self._rests(peer, now):
+                self._round.remove(peer)
+            elif self._turns.may_start(peer, now.s):
+                self._round.remove(peer)
                 self._round_ends_s = min(self._round_ends_s, now.s + self._sync_interval_s * ROUND_SHARE)
                 return self._start(peer, now, joining=False)
         return []
@@ -338,14 +381,19 @@ class Reconciliation:
         lower_ms = max(now.wall_ms - self._ttl_ms + (0 if both_ends or repeated else self._margin_ms), 0)
         peer_records = self._joins.pop(peer, 0)
         upper_ms = max(now.wall_ms + (FUTURE_MS_MAX if both_ends else -STABLE_AGE_MS), 0)
+        pushed_ms = self._turns.pushed_until_ms(peer, now.s)
+        if pushed_ms is not None and not both_ends:
+            upper_ms = max(min(upper_ms, pushed_ms - STABLE_AGE_MS), 0)
         session = Session(peer, lower_ms, upper_ms, now.s, joining, peer_records)
-        self._session = session
+        self._sessions[peer] = session
         session.fetched = repeated
         if joining:
             self.catch_up.started(peer, now.s)
-        # This saves 64 bytes for each record, because its id is neither listed nor requested.
+        # A copy saves 64 bytes for each record, because its id is neither listed nor requested.
         if joining and peer_records > 2 * len(self._holdings):
-            return [self._fetch(session, b"")]
+            if not len(self._holdings):
+                return [self._fetch(session, b"")]
+            session.seeks_gap = True
         return self._initiate(session)
 
     def _fetch(self, session: Session, after: bytes) -> Effect:
@@ -363,9 +411,8 @@ class Reconciliation:
         self.bytes_out += len(message)
         return [Send(session.peer, Reconcile(session.lower_ms, session.upper_ms, message))]
 
-    def _finish(self, now: Now) -> list[Effect]:
-        session, self._session = self._session, None
-        assert session is not None
+    def _finish(self, session: Session, now: Now) -> list[Effect]:
+        del self._sessions[session.peer]
         history = self._history.setdefault(session.peer, _History())
         history.next_s = now.s + history.retry_s
         history.retry_s = min(history.retry_s * 2, RETRY_S_MAX)

@@ -1,11 +1,14 @@
 """The state and the time limits of one reconciliation session.
 
-Only one runs at a time, so without limits a slow or hostile peer could block those with all others.
+Sessions take turns (`turns.py`), so without limits a stuck or hostile peer could block those with all others.
+A frame that has begun within a limit may end after it: bytes of records are progress, and pings are not.
 """
 
 from dataclasses import dataclass, field
 
-# Of complete silence.
+from cluster.membership.peers import Peer
+
+# Of complete silence, on a LAN.
 SESSION_TIMEOUT_S = 5.0
 
 # For the next answer, while the peer sends other traffic. It may have ignored us, but a frame of 1 MiB ahead
@@ -23,8 +26,7 @@ RECORD_S = 2.0
 # Earned by a larger one. 1 MiB takes 28 s at 300 kbit/s.
 LARGE_S = 30.0
 
-# With only so much time left, paging gives way to Negentropy. A node with the oldest 12,000 of 30,000 records
-# of 500 bytes would, at 100 kB/s, read pages for 70 s before the first new record.
+# With only so much time left, paging gives way to Negentropy, which finds the few missing records sooner.
 SEARCH_S_MIN = 30.0
 
 
@@ -42,6 +44,8 @@ class Session:
     after: bytes = b""
     # Whether to copy no more pages: we have them all, or they did not help the last time.
     fetched: bool = False
+    # Whether the peer's first answer is to show where a copy of most of its records should begin.
+    seeks_gap: bool = False
     # The next message, if the session is paused until more of the missing records have arrived.
     held: bytes | None = None
     heard_s: float = field(init=False)  # when the peer last sent anything
@@ -52,9 +56,8 @@ class Session:
         self.heard_s = self.answered_s = self.begun_s
         self.fruitless_s = self.begun_s + FRUITLESS_S_MAX
 
-    @property
-    def deadline_s(self) -> float:
-        return min(self.heard_s + SESSION_TIMEOUT_S, self.fruitless_s)
+    def deadline_s(self, peer: Peer) -> float:
+        return min(peer.due_s(self.heard_s, SESSION_TIMEOUT_S), peer.after_frame_s(self.fruitless_s))
 
     def fruitless(self, now_s: float) -> bool:
         return now_s >= self.fruitless_s
@@ -62,7 +65,7 @@ class Session:
     def brought(self, records: int, large: int, now_s: float) -> None:
         """Extend the time limit for `records` new records, of which `large` are over 64 KiB."""
         more_s = RECORD_S * (records - large) + LARGE_S * large
-        self.fruitless_s = min(self.fruitless_s + more_s, now_s + FRUITLESS_S_MAX)
+        self.fruitless_s = min(max(self.fruitless_s, now_s) + more_s, now_s + FRUITLESS_S_MAX)
 
     def brings_little(self, now_s: float) -> bool:
         """Whether to stop paging, because too few records are new."""

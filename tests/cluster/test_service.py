@@ -15,10 +15,10 @@ import trio
 from structlog.testing import capture_logs
 
 from cluster.broadcast.pull import SHARE_MAX
-from cluster.links.connector import HANDSHAKES_PER_ADDRESS_MAX, REFUSALS_MAX
-from cluster.links.handshake import HANDSHAKE_TIMEOUT_S
+from cluster.links.connector import REFUSALS_MAX
 from cluster.links.intake import ADMIT_RECORDS
 from cluster.links.link_log import LINKS_LOGGED_MAX
+from cluster.links.slots import HANDSHAKES_PER_ADDRESS_MAX
 from cluster.links.transport import LinkError, dial
 from cluster.protocol.codec import FRAME_BYTES_MAX, HELLO_BYTES_MAX, encode, wire_record
 from cluster.protocol.messages import (
@@ -196,14 +196,14 @@ async def test_a_connection_with_another_protocol_is_closed_at_once(junk: bytes)
         assert held(node) == set()
 
 
-async def test_a_silent_connection_is_closed_after_the_handshake_timeout() -> None:
-    """Strangers who connect and say nothing must not use up the places for handshakes."""
+async def test_a_silent_connection_is_closed_after_the_handshake_timeout(monkeypatch) -> None:
+    monkeypatch.setattr("cluster.links.handshake.HANDSHAKE_TIMEOUT_S", 1.0)
     async with running(config()) as node:
         start = trio.current_time()
         peer = await ScriptedPeer.connect(node)
         assert await peer.receive() is None
 
-        assert trio.current_time() - start > HANDSHAKE_TIMEOUT_S - 0.5
+        assert trio.current_time() - start >= 1.0
         assert node.cluster.status().totals["handshakes_refused_total"] == 1
 
 

@@ -16,7 +16,7 @@ from cluster.membership.topology import Topology
 from cluster.protocol.engine_io import Now, RecordsReceived, Send
 from cluster.protocol.messages import Graft, IHave, Prune, Want
 from cluster.protocol.replica import Admitted
-from tests.cluster.links.fakes import FakeReplica
+from tests.cluster.links.fakes import FakeReplica, lan_peers
 
 ME, PARENT, OTHER, THIRD, ORIGIN = (bytes([i]) * 16 for i in (9, 1, 2, 3, 4))
 PEERS = (PARENT, OTHER, THIRD)
@@ -28,7 +28,7 @@ class Leaf:
 
     def __init__(self) -> None:
         self.dissemination = Dissemination(
-            PEERS, FakeReplica([]), MemberList(ME), Pull(), Topology(ME, PEERS), Random(1)
+            PEERS, FakeReplica([]), MemberList(ME), Pull(lan_peers(*PEERS)), Topology(ME, PEERS), Random(1)
         )
         self.dissemination.set_partial(partial=True)
         self.pushed = 0

@@ -25,8 +25,10 @@ from cluster.broadcast.pull import (
     Pull,
     PullRequest,
 )
+from tests.cluster.links.fakes import lan_peers
 
 A, B, C = (bytes([i]) * 16 for i in (1, 2, 3))
+PEERS = lan_peers(A, B, C)
 
 
 def digest(number: int) -> bytes:
@@ -40,7 +42,7 @@ def wants(requests: list[PullRequest]) -> dict[bytes, list[bytes]]:
 
 def test_a_record_that_nobody_will_push_is_requested_at_once() -> None:
     """For example, a record that was found by comparing two nodes will not arrive by itself."""
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, b"", [digest(1), digest(2)], 10.0, at_once=True)
 
     assert {A: [digest(1), digest(2)]} == wants(pull.tick(10.0))
@@ -48,7 +50,7 @@ def test_a_record_that_nobody_will_push_is_requested_at_once() -> None:
 
 def test_an_announced_record_has_time_to_arrive_before_it_is_requested() -> None:
     """The node asks exactly when the graft timer ends."""
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, C, [digest(1)], 10.0, at_once=False)
 
     assert pull.tick(10.0 + GRAFT_S_START - 0.001) == []
@@ -57,7 +59,7 @@ def test_an_announced_record_has_time_to_arrive_before_it_is_requested() -> None
 
 
 def test_a_record_announced_by_many_is_asked_of_one() -> None:
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, b"", [digest(1)], 0.0, at_once=True)
     assert {A: [digest(1)]} == wants(pull.tick(0.0))
     pull.announced(B, b"", [digest(1)], 0.1, at_once=True)
@@ -66,7 +68,7 @@ def test_a_record_announced_by_many_is_asked_of_one() -> None:
 
 
 def test_an_unanswered_request_goes_to_the_next_announcer() -> None:
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, b"", [digest(1)], 0.0, at_once=True)
     pull.announced(B, b"", [digest(1)], 0.0, at_once=True)
     pull.tick(0.0)
@@ -76,7 +78,7 @@ def test_an_unanswered_request_goes_to_the_next_announcer() -> None:
 
 def test_when_the_origin_dies_its_missing_records_are_requested_at_once() -> None:
     """The record can no longer arrive from there, so waiting is useless."""
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, C, [digest(1)], 0.0, at_once=False, pusher=C)
     pull.link_down(C, 0.001)
 
@@ -87,7 +89,7 @@ def test_a_node_waits_while_the_origin_sends_other_records() -> None:
     """A link keeps the order of records. So the missing one may still come until the origin has sent nothing
     for a while.
     """
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, C, [digest(1)], 10.0, at_once=False, pusher=C)
     pull.pushed(C, C, 10.1)
 
@@ -98,7 +100,7 @@ def test_a_node_waits_while_the_origin_sends_other_records() -> None:
 
 def test_a_node_waits_if_the_origin_has_just_sent_records() -> None:
     """A busy node may process the announcement before it reads the record itself."""
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.pushed(C, C, 10.0)
     pull.announced(A, C, [digest(1)], 10.1, at_once=False, pusher=C)
 
@@ -108,7 +110,7 @@ def test_a_node_waits_if_the_origin_has_just_sent_records() -> None:
 
 def test_a_node_does_not_wait_for_ever_for_the_origin() -> None:
     """After `BEHIND_S_MAX` seconds the node asks, whatever else arrives."""
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, C, [digest(1)], 10.0, at_once=False, pusher=C)
     asked_s = 10.0
     while not wants(pull.tick(asked_s)):
@@ -123,7 +125,7 @@ def test_a_limited_number_of_origins_is_remembered_for_each_peer(origins: int, r
     """A peer that names more and more new origins costs no more memory. The node only waits less for its
     records.
     """
-    pull = Pull()
+    pull = Pull(PEERS)
     for number in range(origins):
         pull.pushed(A, number.to_bytes(16, "big"), 10.0)
     pull.announced(B, bytes(16), [digest(1)], 10.0, at_once=False, pusher=A)
@@ -135,7 +137,7 @@ def test_an_origin_that_only_announces_is_asked_at_once() -> None:
     """The origin announces a record if its send queue was full. Then it will not send the record by
     itself.
     """
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, C, [digest(1)], 10.0, at_once=False, pusher=C)
     pull.pushed(C, C, 10.01)
     pull.announced(C, C, [digest(1)], 10.02, at_once=True)
@@ -145,7 +147,7 @@ def test_an_origin_that_only_announces_is_asked_at_once() -> None:
 
 
 def test_when_the_asked_peer_dies_another_is_asked_at_once() -> None:
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, b"", [digest(1)], 0.0, at_once=True)
     pull.announced(B, b"", [digest(1)], 0.0, at_once=True)
     pull.tick(0.0)
@@ -158,7 +160,7 @@ def test_a_record_nobody_else_has_is_forgotten_with_its_announcer() -> None:
     """There is no peer left to ask. If the record still exists, the node finds it when it next compares its
     records with a peer.
     """
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, b"", [digest(1)], 0.0, at_once=True)
     pull.link_down(A, 0.0)
 
@@ -167,7 +169,7 @@ def test_a_record_nobody_else_has_is_forgotten_with_its_announcer() -> None:
 
 def test_a_record_that_arrives_is_no_longer_missing() -> None:
     """If the record was announced, the node knows its origin."""
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, C, [digest(1)], 0.0, at_once=True)
     pull.tick(0.0)
 
@@ -180,7 +182,7 @@ def test_the_graft_timer_follows_the_gap_between_announcement_and_payload() -> N
     """The timer is shorter if records arrive soon after their announcement, and longer if not. It doubles if
     a record arrives twice.
     """
-    pull = Pull()
+    pull = Pull(PEERS)
     for number in range(1000):
         pull.announced(A, C, [digest(number)], float(number), at_once=False)
         pull.arrived([digest(number)], number + 0.0001)
@@ -196,7 +198,7 @@ def test_the_graft_timer_follows_the_gap_between_announcement_and_payload() -> N
 
 
 def test_a_peer_is_asked_for_a_limited_number_at_a_time() -> None:
-    pull = Pull()
+    pull = Pull(PEERS)
     many = [digest(i) for i in range(REQUESTED_MAX + 10)]
     pull.announced(A, b"", many, 0.0, at_once=True)
     first = wants(pull.tick(0.0))[A]
@@ -219,7 +221,7 @@ def test_the_list_of_missing_records_is_limited() -> None:
     """Announcements beyond the limit are counted and ignored. The next comparison of all records finds what
     is missing.
     """
-    pull = Pull()
+    pull = Pull(PEERS)
     fill(pull, 8)
     assert (len(pull), pull.overflow_total) == (MISSING_MAX - FOUND_MAX, 8 * 5 + 2 * SHARE_MAX)
     pull.announced(A, b"", (digest(n) for n in range(FOUND_MAX + 3)), 0.0, at_once=True, found=True)
@@ -231,7 +233,7 @@ def test_false_announcements_fill_only_their_peers_share() -> None:
     """One peer has filled its own share with false announcements. Other announcements, and records that the
     node itself found missing, still have space.
     """
-    pull = Pull()
+    pull = Pull(PEERS)
     fill(pull, 1)
     assert (len(pull), pull.overflow_total) == (SHARE_MAX, 5)
     pull.announced(B, b"", [digest(1)], 0.0, at_once=True)
@@ -245,7 +247,7 @@ def test_a_record_that_a_session_finds_counts_as_found_even_if_announced_before(
     """The record no longer counts for the peer that announced it. The node is not ready until it has the
     record.
     """
-    pull = Pull()
+    pull = Pull(PEERS)
     fill(pull, 1)
     known = digest(1_000_000)
     pull.announced(A, b"", [known], 1.0, at_once=True, found=True)
@@ -261,7 +263,7 @@ def test_a_record_that_a_session_finds_counts_as_found_even_if_announced_before(
 
 def test_a_found_record_is_requested_even_if_the_list_is_full() -> None:
     """The list of found records is full. The node still asks for this one."""
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(B, b"", [digest(1)], 0.0, at_once=True)
     pull.announced(A, b"", (digest(10 + n) for n in range(FOUND_MAX)), 0.0, at_once=True, found=True)
     pull.announced(A, b"", [digest(1)], 0.0, at_once=True, found=True)
@@ -272,7 +274,7 @@ def test_a_found_record_is_requested_even_if_the_list_is_full() -> None:
 
 def test_a_record_that_is_no_longer_missing_frees_its_place() -> None:
     """A record leaves the list when it arrives, is refused, its only peer is gone, or the store is full."""
-    pull = Pull()
+    pull = Pull(PEERS)
     ways: tuple[Callable[[list[bytes]], object], ...] = (
         lambda known: pull.arrived(known, 1.0),
         pull.forget,
@@ -288,7 +290,7 @@ def test_a_record_that_is_no_longer_missing_frees_its_place() -> None:
 
 
 def test_a_record_that_nobody_sends_is_given_up() -> None:
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, b"", [digest(1)], 0.0, at_once=True)
     now_s, asked = 0.0, 0
     while len(pull):
@@ -300,7 +302,7 @@ def test_a_record_that_nobody_sends_is_given_up() -> None:
 
 def test_a_full_store_stops_all_requests_for_a_while() -> None:
     """The store would refuse the records anyway."""
-    pull = Pull()
+    pull = Pull(PEERS)
     pull.announced(A, b"", [digest(1)], 0.0, at_once=True)
     pull.pause(5.0)
 

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from cluster.links.link import Link
+from cluster.membership.peers import Peer
 from cluster.protocol.items import Items
 from cluster.protocol.messages import Hello, Message, WireRecord
 from cluster.protocol.replica import Admitted
@@ -10,6 +11,10 @@ from tests.fakes.sorted_items import SortedItems
 from validator import Record, sign
 
 HELLO = Hello(1, 1, [], bytes(16), 1, "dayfly", "n", 7946, "", "rules", 0, 1)
+
+
+def lan_peers(*node_ids: bytes) -> dict[bytes, Peer]:
+    return {node: Peer(HELLO, "a:1", dialled=True, up_s=0, heard_s=0, pinged_s=0) for node in node_ids}
 
 
 async def ignore(link: Link, messages: list[Message]) -> None: ...

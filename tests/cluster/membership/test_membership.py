@@ -5,7 +5,6 @@ from random import Random
 
 import pytest
 
-from cluster.links.handshake import HANDSHAKE_TIMEOUT_S
 from cluster.membership.beacon_hints import HINTS_MAX
 from cluster.membership.candidates import (
     ALONE_PAUSE_S_MAX,
@@ -22,7 +21,7 @@ from cluster.membership.candidates import (
     RESOLVE_S,
     Candidates,
 )
-from cluster.membership.dial_limits import DIALS_IN_FLIGHT_MAX, SAVED_DIALS_MAX
+from cluster.membership.dial_limits import DIAL_S, DIALS_IN_FLIGHT_MAX, SAVED_DIALS_MAX
 from cluster.membership.peers import BAN_S, LINKS_MAX, Membership
 from cluster.protocol.engine_io import DialFailed, DialPeer, Effect, LinkUp, Now, ResolveName
 from cluster.protocol.messages import Hello, Member
@@ -183,7 +182,7 @@ def test_a_thousand_silent_members_do_not_delay_a_join_address() -> None:
             flying.remove(each)
             table.dial_failed(DialFailed(each[1], "no answer"), now(at_s))
         for address in dials(table.tick(now(at_s))):
-            flying.append((at_s + HANDSHAKE_TIMEOUT_S, address))
+            flying.append((at_s + DIAL_S, address))
             made.append((at_s, address))
         table.beacon(node(2**126), "10.2.0.1:1", now(at_s))
         due_s = table.beacon(lost[999].node_id, lost[999].address, now(at_s))
@@ -193,10 +192,10 @@ def test_a_thousand_silent_members_do_not_delay_a_join_address() -> None:
         assert deadline_s is not None
         at_s = min([deadline_s, *(e[0] for e in flying)])
 
-    assert ticks < 60 * (1 / HELD_WAIT_S + 2 * DIALS_IN_FLIGHT_MAX / HANDSHAKE_TIMEOUT_S)
+    assert ticks < 60 * (1 / HELD_WAIT_S + 2 * DIALS_IN_FLIGHT_MAX / DIAL_S)
     last_s, first_s = {a: t for t, a in made}, {a: t for t, a in reversed(made)}
-    assert last_s["10.0.0.1:1"] > end_s - BACKOFF_S_MAX - HANDSHAKE_TIMEOUT_S - 1
-    assert first_s["10.2.0.1:1"] < 1 + HANDSHAKE_TIMEOUT_S
+    assert last_s["10.0.0.1:1"] > end_s - BACKOFF_S_MAX - DIAL_S - 1
+    assert first_s["10.2.0.1:1"] < 1 + DIAL_S
 
 
 def test_the_node_with_the_lower_id_connects_first() -> None:
