@@ -38,6 +38,7 @@ class ClusterConfig:
         lan: whether beacons leave this machine.
         keys: without any, links are not encrypted.
         version: the release that this node runs.
+        compresses: whether records may be compressed on slow links.
         file_rate: the upload limit for chunks, in bytes a second.
         public_url: this node as clients see it, if the user has said so.
         access: what peers are told about who may use this node.
@@ -57,3 +58,4 @@ class ClusterConfig:
     file_rate: float = math.inf
     public_url: str = ""
     access: NodeAccess = field(default_factory=NodeAccess)
+    compresses: bool = True

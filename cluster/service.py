@@ -30,20 +30,23 @@ from cluster.links.intake import Intake
 from cluster.links.invitations import Invitations
 from cluster.links.link import Link
 from cluster.links.link_log import LinkLog, log_gaps
+from cluster.links.pushes import PushFrames
 from cluster.links.transport import LAN_PORT, LinkError, listen, resolve
 from cluster.membership.clock_disputes import ClockDisputes, ClockRefusal
 from cluster.membership.member_list import MemberOverlay
 from cluster.protocol import engine_io as io
-from cluster.protocol.codec import FrameError, batches, encode_push
+from cluster.protocol.codec import FrameError, batches
 from cluster.protocol.compatibility import incompatible, protocol_needed
 from cluster.protocol.engine_io import Effect, Input, Now
 from cluster.protocol.messages import (
     LINKS_FEATURE,
     LOOPBACK_FEATURE,
+    PAGES_AHEAD_FEATURE,
     PLAIN_HTTP_FEATURE,
     PROTOCOL_MAX,
     REGISTRY_FEATURE,
     TOKENS_FEATURE,
+    ZLIB_FEATURE,
     Hello,
     IHave,
     Message,
@@ -362,10 +365,12 @@ class ClusterService:
                 self._push(effect)
             case io.SendRecords():
                 if link := self.links.get(effect.peer):
+                    link.outbox.compresses = self._compresses(link)
                     link.serve(effect.digests)
             case io.SendPage():
                 if link := self.links.get(effect.peer):
-                    link.serve_page(effect.after)
+                    link.outbox.compresses = self._compresses(link)
+                    link.serve_page(effect.after, effect.ahead)
             case io.SendEntries():
                 if link := self.links.get(effect.peer):
                     link.serve_entries(effect.table, effect.entries)
@@ -408,12 +413,17 @@ class ClusterService:
     def _push(self, effect: io.PushRecords) -> None:
         """Encode once for all peers."""
         for batch in batches(self._replica.lookup(effect.digests)):
-            frame = encode_push(batch, effect.origin, effect.mesh)
-            for peer in effect.peers:
-                link = self.links.get(peer)
-                # The queue of this peer is full, so the engine announces the records instead.
-                if link is not None and not link.push(frame, len(batch)):
-                    self._inbox.append(io.OutboxFull(peer, [r.digest for r in batch], effect.origin))
+            frames = PushFrames(batch, effect.origin, effect.mesh)
+            for link in filter(None, map(self.links.get, effect.peers)):
+                for frame in frames.for_link(is_idle=link.is_idle, compresses=self._compresses(link)):
+                    # If the queue of this peer is full, the engine announces the records instead.
+                    if not link.push(frame.data, len(frame.records), overtakes=frame.overtakes):
+                        digests = [record.digest for record in frame.records]
+                        self._inbox.append(io.OutboxFull(link.peer, digests, effect.origin))
+
+    def _compresses(self, link: Link) -> bool:
+        peer = self.engine.membership.peers.get(link.peer)
+        return link.may_compress and peer is not None and peer.is_slow
 
     def _drop(self, peer: bytes, code: str, reason: str) -> None:
         link = self.links.pop(peer, None)
@@ -525,7 +535,9 @@ class ClusterService:
             features.append(LOOPBACK_FEATURE)
         if self.tokens.has_table:
             features.append(TOKENS_FEATURE)
-        features.append(REGISTRY_FEATURE)
+        features += [REGISTRY_FEATURE, PAGES_AHEAD_FEATURE]
+        if self._config.compresses:
+            features.append(ZLIB_FEATURE)
         return Hello(
             protocol_min=protocol_needed(self._replica),
             protocol_max=PROTOCOL_MAX,

@@ -498,7 +498,7 @@ class Engine:
                 self._link_state.received(peer, message, now)
                 return []
             case m.Fetch():
-                return [io.SendPage(peer, message.after)]
+                return [io.SendPage(peer, message.after, message.ahead)]
             case _ if isinstance(message, TokenMessage):
                 return self.tokens.received(peer, message, now)
             case _ if isinstance(message, RegistryMessage):

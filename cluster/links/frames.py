@@ -53,9 +53,10 @@ class FrameStream:
         self._reader = FrameReader(HELLO_BYTES_MAX)
         self._ready: list[Message] = []
 
-    def allow_large_frames(self) -> None:
+    def allow_large_frames(self, *, compressed: bool = False) -> None:
         """Call this once the peer is accepted."""
         self._reader.frame_bytes_max = FRAME_BYTES_MAX
+        self._reader.takes_compressed = compressed
 
     async def receive(self) -> list[Message]:
         """Return the messages that are complete after one read, possibly none."""

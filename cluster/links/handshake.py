@@ -18,6 +18,7 @@ from cluster.links.encryption import TlsChannel, TlsError
 from cluster.links.frames import FrameStream
 from cluster.links.transport import LinkError
 from cluster.protocol.codec import EncryptedError, FrameError, encode
+from cluster.protocol.compatibility import may_compress
 from cluster.protocol.messages import Bye, ClockClaim, Hello, Message, Ready
 
 # For the connect and the handshake together: three round trips of 3 s, and two losses. `slots.py` keeps
@@ -122,7 +123,7 @@ async def shake_hands(
             theirs = _expect(await connection.receive_one(), Hello)
             refusal = judge(theirs)
             if refusal is None:
-                connection.allow_large_frames()
+                connection.allow_large_frames(compressed=may_compress(ours, theirs))
             if refusal is None and not dialled:
                 sent_s = trio.current_time()
                 await _send(connection, ours)

@@ -13,6 +13,7 @@ from cluster.links.frames import FrameStream, let_others_run
 from cluster.links.outbox import Outbox
 from cluster.links.transport import LinkError, reset_on_close, send_now
 from cluster.protocol.codec import FrameError, encode
+from cluster.protocol.compatibility import may_compress
 from cluster.protocol.messages import Ack, Bye, Hello, IHave, Message, Ping, Pong, WireRecord
 from cluster.protocol.replica import Replica
 from eventbus.wakeup import Wakeup
@@ -48,12 +49,13 @@ class Link:
         self.dialled = dialled
         self.rtt_s = rtt_s  # of the handshake
         self.key = key  # the fingerprint of the cluster key that the peer uses; empty if not encrypted
+        self.may_compress = may_compress(ours, hello)
         self.outbox = Outbox(replica)
         self.window = SendWindow()
         self._received = ReceiveWindow()
         self.connection = connection
         self._has_work = Wakeup()
-        self._idle = False  # whether the writer task sleeps, and nothing waits to be sent
+        self.is_idle = False  # whether the writer task sleeps, and nothing waits to be sent
         self._unsent = b""  # sealed bytes that are not sent yet; they may begin in the middle of a frame
         self._until_closed = trio.CancelScope()
         self._bye: Bye | None = None
@@ -72,7 +74,7 @@ class Link:
         queued = self.outbox.send(message)
         if isinstance(message, IHave):
             self._announced_s = trio.current_time()
-        if self._idle:
+        if self.is_idle:
             self._write_now(self.outbox.next_write())
         return queued
 
@@ -83,11 +85,11 @@ class Link:
             self._wake_writer()
         return queued
 
-    def push(self, frame: bytes, records: int) -> bool:
+    def push(self, frame: bytes, records: int, *, overtakes: bool = False) -> bool:
         """Send an encoded `Push` of so many records. Return False if the outbox is full."""
-        if self._idle:
+        if self.is_idle:
             self._write_now(frame)
-        elif not self.outbox.push(frame):
+        elif not self.outbox.push(frame, overtakes=overtakes):
             return False
         self.window.pushed(records, len(frame))
         return True
@@ -101,8 +103,8 @@ class Link:
         self.outbox.serve(digests)
         self._wake_writer()
 
-    def serve_page(self, after: bytes) -> None:
-        self.outbox.serve_page(after)
+    def serve_page(self, after: bytes, ahead: int) -> None:
+        self.outbox.serve_page(after, ahead)
         self._wake_writer()
 
     def serve_entries(self, table: str, entries: Sequence[object]) -> None:
@@ -200,7 +202,7 @@ class Link:
             self._wake_writer()
 
     def _wake_writer(self) -> None:
-        self._idle = False
+        self.is_idle = False
         self._has_work.notify()
 
     # If a write stalls for `WRITE_TIMEOUT_S`, the link ends, because half a frame may be sent.
@@ -214,7 +216,7 @@ class Link:
                 await self.connection.write_sealed(self._unsent)
                 self._unsent = b""
             elif self._bye is None or self._last_ping is not None:
-                self._idle = True
+                self.is_idle = True
                 await self._has_work.wait()
             else:
                 break

@@ -1,5 +1,7 @@
 """The send queues of one link, in order of priority: control messages, tokens, entries of the registry,
-pushes, requested records.
+urgent pushes, other pushes, requested records, pages.
+
+A write has one batch of urgent pushes at most, and then one of the other records, so neither can starve.
 
 All are bounded, so a slow peer costs little memory. Requested records are queued as digests, and read from
 the store only when they are sent.
@@ -10,8 +12,23 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Any
 
-from cluster.protocol.codec import BATCH_BYTES, RECORD_OVERHEAD_BYTES, encode, encode_push, wire_record
-from cluster.protocol.messages import REGISTRY_FEATURE, TOKENS_FEATURE, Gone, Message, Page
+from cluster.protocol.codec import (
+    BATCH_BYTES,
+    RECORD_OVERHEAD_BYTES,
+    compress,
+    encode,
+    encode_push,
+    wire_record,
+)
+from cluster.protocol.messages import (
+    PAGES_AHEAD_MAX,
+    REGISTRY_FEATURE,
+    TOKENS_FEATURE,
+    Gone,
+    Message,
+    Page,
+    Reconciled,
+)
 from cluster.protocol.replica import Replica
 from cluster.protocol.table_messages import (
     REGISTRY_ENTRIES_MAX,
@@ -26,6 +43,9 @@ CONTROL_BYTES_MAX = 2 * 1024 * 1024
 
 # About 20,000 records of 200 bytes: half a second's work for the fastest node.
 PUSH_BYTES_MAX = 4 * 1024 * 1024
+
+# Urgent pushes may exceed that by so much, so that an outbox full of bulk still takes them.
+URGENT_RESERVE_BYTES = 256 * 1024
 
 # Twice what a correct peer has outstanding (cluster/broadcast/pull.py). At 65,536, requests for absent
 # records made a client's post take 12 ms (measured).
@@ -43,11 +63,17 @@ class Outbox:
         self._control_bytes = 0
         self._entries: dict[str, dict[object, Any]] = {}  # by table and key, so no larger than the tables
         self._pushes: deque[bytes] = deque()
-        self._pushes_bytes = 0
+        self._urgent: deque[bytes] = deque()
+        self._pushes_bytes = 0  # of both queues
         self._requested: dict[bytes, None] = {}  # used as a set that keeps the order
         self._found = _Batch()
         self._gone: list[bytes] = []  # requested, but not held
-        self._page: _Page | None = None
+        self._page: _Page | None = None  # the next one to send
+        # The `last` key of each page that was sent, until the peer asks for what follows it.
+        self._pages_sent: deque[bytes] = deque()
+        self._pages_ahead = 0
+        self._has_more_pages = False
+        self.compresses = False  # whether to compress requested records and pages
 
     @property
     def queued_bytes(self) -> int:
@@ -56,6 +82,9 @@ class Outbox:
 
     def send(self, message: Message) -> bool:
         """Queue a control message. Return False if it does not fit."""
+        if isinstance(message, Reconciled):  # The peer has ended its copy.
+            self._page = None
+            self._pages_sent.clear()
         frame = encode(message)
         if self._control_bytes + len(frame) > CONTROL_BYTES_MAX:
             return False
@@ -63,11 +92,13 @@ class Outbox:
         self._control_bytes += len(frame)
         return True
 
-    def push(self, frame: bytes) -> bool:
+    def push(self, frame: bytes, *, overtakes: bool = False) -> bool:
         """Queue an encoded `Push`. Return False if it does not fit."""
-        if self._pushes_bytes + len(frame) > PUSH_BYTES_MAX:
+        reserve_bytes = URGENT_RESERVE_BYTES if overtakes else 0
+        if self._pushes_bytes + len(frame) > PUSH_BYTES_MAX + reserve_bytes:
             return False
-        self._pushes.append(frame)
+        queue = self._urgent if overtakes else self._pushes
+        queue.append(frame)
         self._pushes_bytes += len(frame)
         return True
 
@@ -76,8 +107,19 @@ class Outbox:
         for digest in digests[: REQUESTS_MAX - len(self._requested)]:
             self._requested[digest] = None
 
-    def serve_page(self, after: bytes) -> None:
-        self._page = _Page(after, self._page_bytes)
+    def serve_page(self, after: bytes, ahead: int = 0) -> None:
+        """Answer a `Fetch`: go on with the running copy, or begin a new one."""
+        self._pages_ahead = min(ahead, PAGES_AHEAD_MAX)
+        if len(self._pages_sent) > 1 and self._pages_sent[0] == after:  # That page is on its way.
+            self._pages_sent.popleft()
+            self._plan_page()
+        else:
+            self._pages_sent.clear()
+            self._page = _Page(after, self._page_bytes)
+
+    def _plan_page(self) -> None:
+        if self._page is None and self._has_more_pages and len(self._pages_sent) <= self._pages_ahead:
+            self._page = _Page(self._pages_sent[-1], self._page_bytes)
 
     def serve_entries(self, table: str, entries: Sequence[Any]) -> None:
         self._entries.setdefault(table, {}).update((entry.key, entry) for entry in entries)
@@ -96,17 +138,25 @@ class Outbox:
         # No record may pass a revocation: the peer would show it to the revoked token.
         if self._entries:
             return b"".join([*parts, encode(self._next_entries())])
-        while self._pushes and (len(self._pushes[0]) <= bytes_left or not parts):
-            frame = self._pushes.popleft()
-            self._pushes_bytes -= len(frame)
-            bytes_left -= len(frame)
-            parts.append(frame)
+        urgent = self._take_pushes(self._urgent, BATCH_BYTES, at_least_one=True)
+        others = self._take_pushes(self._pushes, bytes_left, at_least_one=bool(urgent) or not parts)
+        bytes_left -= sum(map(len, others))
         # This can be slow, so the writer task first calls `gather` itself, and yields in between.
-        while self.gather() and not parts:
+        while self.gather() and not (parts or others):
             pass
+        parts += urgent + others
         if not self._pushes and bytes_left > BATCH_BYTES // 2:
             parts += self._gathered()
         return parts[0] if len(parts) == 1 else b"".join(parts)
+
+    def _take_pushes(self, queue: deque[bytes], bytes_left: int, *, at_least_one: bool) -> list[bytes]:
+        frames: list[bytes] = []
+        while queue and (len(queue[0]) <= bytes_left or (at_least_one and not frames)):
+            frame = queue.popleft()
+            self._pushes_bytes -= len(frame)
+            bytes_left -= len(frame)
+            frames.append(frame)
+        return frames
 
     def _next_entries(self) -> Message:
         if TOKENS_FEATURE in self._entries:
@@ -161,11 +211,16 @@ class Outbox:
             return [encode(Gone(b"".join(gone))), *self._gathered()]
         if self._found.records:
             found, self._found = self._found, _Batch()
-            return [encode_push(found.records)]
-        if self._page is not None:
-            page, self._page = self._page, None
-            return [page.encoded()]
-        return []
+            frame = encode_push(found.records)
+        elif self._page is not None:
+            page, self._page = self._page.message(), None
+            self._pages_sent.append(page.last)
+            self._has_more_pages = page.more
+            self._plan_page()
+            frame = encode(page)
+        else:
+            return []
+        return [compress(frame) if self.compresses else frame]
 
 
 class _Batch:
@@ -202,5 +257,5 @@ class _Page:
             self._last = records[added - 1].key
         self._more = self._batch.full or more
 
-    def encoded(self) -> bytes:
-        return encode(Page([wire_record(r) for r in self._batch.records], self._last, self._more))
+    def message(self) -> Page:
+        return Page([wire_record(r) for r in self._batch.records], self._last, self._more)

@@ -2,6 +2,7 @@
 
 import struct
 import sys
+import zlib
 from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Final, get_args
 
@@ -27,6 +28,12 @@ RECORD_OVERHEAD_BYTES: Final = 24
 
 # Flag: an unknown type ends the link. Without it the frame is skipped, so later releases can add messages.
 CRITICAL: Final = 1
+# Flag: the body is one zlib stream (RFC 1950). Only for `Push` and `Page`, and only with `ZLIB_FEATURE`.
+COMPRESSED: Final = 2
+
+# A shorter frame holds about one record, and gains next to nothing.
+COMPRESSED_BYTES_MIN: Final = 512
+ZLIB_LEVEL: Final = 4
 
 # Sent without `CRITICAL`. A node that skips `Confirm` and `Held` is not counted.
 _SKIPPABLE: Final = (
@@ -86,11 +93,37 @@ def encode(message: Message) -> bytes:
     return _HEADER.pack(length, _NUMBERS[type(message)], flags) + body
 
 
+def compress(frame: bytes) -> bytes:
+    """Return the frame with a compressed body, or unchanged if that is no shorter."""
+    if len(frame) < COMPRESSED_BYTES_MIN:
+        return frame
+    _, number, flags = _HEADER.unpack_from(frame)
+    body = zlib.compress(memoryview(frame)[_HEADER.size :], ZLIB_LEVEL)
+    if _HEADER.size + len(body) >= len(frame):
+        return frame
+    return _HEADER.pack(len(body) + 2, number, flags | COMPRESSED) + body
+
+
+def _decompress(body: memoryview) -> bytes:
+    bytes_max = FRAME_BYTES_MAX - 2  # without type and flags
+    stream = zlib.decompressobj()
+    try:
+        unpacked = stream.decompress(body, bytes_max + 1)
+    except zlib.error as error:
+        raise FrameError("the peer sent a damaged compressed message") from error
+    if len(unpacked) > bytes_max:
+        raise FrameError(f"the peer sent a message that unpacks to more than {FRAME_BYTES_MAX} bytes")
+    if stream.unused_data or not stream.eof:
+        raise FrameError("the peer sent a damaged compressed message")
+    return unpacked
+
+
 class FrameReader:
     """An incremental decoder. If `left` is true, `feed` stopped at `frames_max` and must be called again."""
 
     def __init__(self, frame_bytes_max: int = FRAME_BYTES_MAX) -> None:
         self.frame_bytes_max = frame_bytes_max
+        self.takes_compressed = False
         self.left = False
         self.skipped_total = 0
         self._buffer = bytearray()
@@ -142,7 +175,13 @@ class FrameReader:
                 at += 4 + length
                 frames += 1
                 try:
-                    message = _decode(number, flags, body)
+                    if flags & COMPRESSED and self.takes_compressed:
+                        unpacked = _decompress(body)
+                        # It counts as many frames, or one read of 64 KiB could unpack to 64 MiB at once.
+                        frames += len(unpacked) // COMPRESSED_BYTES_MIN
+                        message = _decode(number, flags, memoryview(unpacked))
+                    else:
+                        message = _decode(number, flags, body)
                 finally:
                     body.release()
                 if message is not None:
@@ -150,7 +189,7 @@ class FrameReader:
                 else:
                     self.skipped_total += 1
         finally:
-            self.left = frames == frames_max
+            self.left = frames >= frames_max
             del self._buffer[:at]
 
     def _decode_spare(self) -> Iterator[Message]:

@@ -1,13 +1,18 @@
 """Whether two nodes may link, judged by their `Hello`s. A refusal is (code, reason)."""
 
 from cluster.protocol.items import Holdings
-from cluster.protocol.messages import LABELS_PROTOCOL, PROTOCOL_MIN, Hello
+from cluster.protocol.messages import LABELS_PROTOCOL, PROTOCOL_MIN, ZLIB_FEATURE, Hello
 from validator import FUTURE_MS_MAX
 
 
 def protocol_needed(holdings: Holdings) -> int:
     """Return the lowest protocol version that can carry all our records."""
     return LABELS_PROTOCOL if holdings.has_labels else PROTOCOL_MIN
+
+
+def may_compress(ours: Hello, theirs: Hello) -> bool:
+    """Return whether records may be compressed on this connection. Those for files carry none."""
+    return all(ZLIB_FEATURE in hello.features and not hello.line for hello in (ours, theirs))
 
 
 # The reason for a refusal is shown to the users of both nodes, so each text must be true on both sides.

@@ -232,6 +232,7 @@ class SendPage(Struct, frozen=True):
 
     peer: bytes
     after: bytes
+    ahead: int = 0
 
 
 class DialPeer(Struct, frozen=True):

@@ -28,9 +28,13 @@ PLAIN_HTTP_FEATURE = "plain-http"
 LOOPBACK_FEATURE = "loopback"
 # In `Hello.features`: the sender has a token table, and understands `TokenMessage`.
 TOKENS_FEATURE = "tokens"
-# In `Hello.features`: the sender has a registry, and understands `RegistryMessage`. It comes last, because a
-# `Profile` keeps only the first features.
+# In `Hello.features`: the sender has a registry, and understands `RegistryMessage`. It and those below come
+# last, because a `Profile` keeps only the first features.
 REGISTRY_FEATURE = "registry"
+# In `Hello.features`: the sender understands `Fetch.ahead`.
+PAGES_AHEAD_FEATURE = "pages-ahead"
+# In `Hello.features`: the sender takes compressed frames of records.
+ZLIB_FEATURE = "zlib"
 
 # The `IHave.origin` of member facts.
 FACTS = b"\xff" * NODE_ID_BYTES
@@ -276,10 +280,19 @@ class Reconciled(msgspec.Struct, frozen=True, array_like=True):
     message: bytes
 
 
+# 1 MiB of records. Compressed to a third, they fill 2 Mbit/s at a round trip of 1.4 s.
+PAGES_AHEAD_MAX = 16
+
+
 class Fetch(msgspec.Struct, frozen=True, array_like=True):
-    """Request the page of records that follows the key `after`, for a bulk copy."""
+    """Request the page of records that follows the key `after`, for a bulk copy.
+
+    The peer may send up to `ahead` further pages unasked, and does not repeat those when they are requested.
+    A `Reconcile` ends the copy.
+    """
 
     after: Key
+    ahead: Count = 0
 
 
 class Page(msgspec.Struct, frozen=True, array_like=True):

@@ -19,7 +19,14 @@ from cluster.membership.peers import Peer
 from cluster.membership.topology import Topology
 from cluster.protocol.engine_io import CloseLink, Effect, Now, RecordsReceived, Send, earliest
 from cluster.protocol.items import Holdings, Items
-from cluster.protocol.messages import IHAVE_DIGESTS_MAX, Fetch, Reconcile, Reconciled
+from cluster.protocol.messages import (
+    IHAVE_DIGESTS_MAX,
+    PAGES_AHEAD_FEATURE,
+    PAGES_AHEAD_MAX,
+    Fetch,
+    Reconcile,
+    Reconciled,
+)
 from cluster.sync.catch_up import FRUITLESS, CatchUp
 from cluster.sync.negentropy import FINE, Negentropy, fingerprint
 from cluster.sync.negentropy_wire import NegentropyError
@@ -399,6 +406,10 @@ class Reconciliation:
     def _fetch(self, session: Session, after: bytes) -> Effect:
         session.fetching = session.fetched = True
         session.after = after
+        peer = self._peers[session.peer]
+        # On a LAN, pages ahead would only wait in our socket, in front of fresh posts.
+        if peer.is_slow and PAGES_AHEAD_FEATURE in peer.hello.features:
+            return Send(session.peer, Fetch(after, PAGES_AHEAD_MAX))
         return Send(session.peer, Fetch(after))
 
     def _initiate(self, session: Session) -> list[Effect]:

@@ -83,6 +83,7 @@ class Config:
     forget_on_stop: bool = False
     waits_to_be_found: bool = True  # see `EngineConfig`; only `run_node` turns it off
     record_memory: int = 64 * 1024 * 1024
+    compression: str = "auto"
 
     @property
     def access(self) -> NodeAccess:

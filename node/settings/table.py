@@ -76,6 +76,8 @@ SETTINGS = (
         "How often to compare records with a peer. This finds records that were lost on their way."),
     Setting("mesh-max", "64", values.mesh_max, "COUNT",
         "In a cluster of up to this many nodes, all connect to each other. Use the same value everywhere."),
+    Setting("compression", "auto", values.choice("auto", "off"), "KIND",
+        "auto compresses records on links that are not fast and local. off never does."),
     Setting("lan", "false", values.flag, "",
         "Listen on all network interfaces, and announce this node on the local network."),
     Setting("key-file", "", values.path, "FILE",

@@ -31,6 +31,7 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "ttl": ("1h", "2h", "3h", 3 * 3600 * 1000),
     "sync_interval": ("1s", "2s", "1500ms", 1.5),
     "mesh_max": ("4", "100", "9", 9),
+    "compression": ("off", "auto", "off", "off"),
     "lan": ("false", "false", "true", True),
     "key_file": ("one", "/two", "/three.key", Path("/three.key")),
     "key": (ONE.line, TWO.line, f"{TWO.line}\n{ONE.line}", (TWO, ONE)),

@@ -1,0 +1,41 @@
+"""Encode one batch of records for many links, once in each form that a link needs."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from cluster.protocol.codec import compress, encode_push
+from validator import Record
+from validator.special import is_urgent
+
+
+class PushFrame(NamedTuple):
+    data: bytes
+    records: Sequence[Record]
+    overtakes: bool
+
+
+class PushFrames:
+    """The frames of one of `codec.batches`. See `Push` for `origin` and `mesh`."""
+
+    def __init__(self, records: Sequence[Record], origin: bytes, mesh: int) -> None:
+        self._records = records
+        self._origin = origin
+        self._mesh = mesh
+        self._forms: dict[tuple[bool, bool], list[PushFrame]] = {}
+
+    def for_link(self, *, is_idle: bool, compresses: bool) -> list[PushFrame]:
+        """Return one frame for an idle link. Otherwise urgent records get a frame of their own."""
+        form = is_idle, compresses
+        if form not in self._forms:
+            parts = [(self._records, False)] if is_idle else self._by_urgency()
+            frames = self._forms[form] = []
+            for records, overtakes in parts:
+                data = encode_push(records, self._origin, self._mesh)
+                frames.append(PushFrame(compress(data) if compresses else data, records, overtakes))
+        return self._forms[form]
+
+    def _by_urgency(self) -> list[tuple[Sequence[Record], bool]]:
+        parts: dict[bool, list[Record]] = {}
+        for record in self._records:
+            parts.setdefault(is_urgent(record), []).append(record)
+        return [(records, overtakes) for overtakes, records in parts.items()]
