@@ -190,7 +190,7 @@ def test_equal_sets_need_only_one_small_message_each_way(count: int) -> None:
     side = Negentropy(items)
     assert len(side.probe()) == 20
     assert side.respond(side.probe()) == b"\x61"
-    assert side.reconcile(b"\x61") == (None, [], [], None)
+    assert side.reconcile(b"\x61") == (None, [], [], None, None)
     if count >= 32:
         assert len(side.initiate()) < 16 * 26
         assert side.respond(side.initiate()) == b"\x61"

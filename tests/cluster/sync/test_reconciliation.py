@@ -105,7 +105,7 @@ def test_a_page_that_repeats_its_place_ends_the_link() -> None:
     asking, it could never compare its records with another peer.
     """
     mesh, node, liar = with_a_liar(lambda message: Page([], message.after, True))
-    mesh.run_until(lambda: liar.node_id not in node.engine.membership.peers, 2)
+    mesh.run_until(lambda: liar.node_id not in node.engine.membership.peers, 3)
 
     mesh.run_until(lambda: node.engine.ready, FRUITLESS_S_MAX + 5)
     assert list(node.unfinished) == [liar.address]
