@@ -14,6 +14,7 @@ from prometheus_client.registry import Collector
 
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
 from api.statistics import ServerStatistics
+from cluster.status import sync_ages_s
 from node.core import Core
 from node.process.logs import log_output
 from node.replication.waiting import Histogram
@@ -129,6 +130,14 @@ def _cluster(node: Core) -> Iterator[Metric]:
         if peer.offset_ms is not None:
             skew.add_metric([peer.id[:12], peer.name], peer.offset_ms / 1000)
     yield skew
+    now = node.now()
+    ages_s = sync_ages_s(status.peers, node.cluster.contacts(now).peers, now.s)
+    help = "Time since a linked peer held the same records, or else since it linked."
+    ages = GaugeMetricFamily("dayfly_sync_age_seconds", help, labels=["peer", "name"])
+    for peer in status.peers:
+        if peer.id in ages_s:
+            ages.add_metric([peer.id[:12], peer.name], ages_s[peer.id])
+    yield ages
 
 
 def _waiters(node: Core) -> Iterator[Metric]:

@@ -16,6 +16,7 @@ from dayfly.cli.table import byte_size
 from node.apps.alerts.members.monitor import STOPPED_FACTOR
 from node.process.terminal import EXIT_UNREACHABLE
 from node.replication.capacity import is_store_full
+from node.schema.backlog import BEHIND_FIX, describe_backlog
 from node.schema.files import FilesView, TargetView
 from node.schema.media import MediaView
 from node.schema.node import UpstreamStatistics
@@ -30,7 +31,7 @@ FULL_WARN = 0.9
 # The limits for event loop lag. People notice a lag of `LAG_WARN_MS`, and after 4 s peers suspect the node.
 LAG_WARN_MS, LAG_BAD_MS = 250.0, 2_000.0
 
-# A node should have caught up within this time. Even a million records over a slow link take much less.
+# A node should have caught up within this time. On a LAN, even a million records take less.
 CATCH_UP_MS = 60_000
 
 # Doctor warns if one link has ended this often in the last ten minutes.
@@ -188,18 +189,26 @@ def _node(facts: Facts, node: NodeState) -> Iterator[Finding]:
             yield Finding("settings", "warning", found, "run doctor with the same settings as the node")
     if facts.responses.health != 200:
         yield Finding("health", "bad", f"/healthz answers {facts.responses.health}", "read the node's log")
+    yield from _readiness(facts.responses, node)
+
+
+def _readiness(responses: Responses, node: NodeState) -> Iterator[Finding]:
+    backlog = describe_backlog(node.records + node.withdrawals, responses.peers)
+    is_ready = responses.ready == 200
+    is_late = not is_ready and node.wall_ms - node.started_at > CATCH_UP_MS
+    level: Level = "bad" if is_late else "warning"
     if gaps := node.gaps:
         found = "records may be missing: " + "; ".join(f"{name}: {why}" for name, why in gaps.items())
+        if backlog:
+            found = f"the node is {backlog}; {found}"
         yield Finding("ready", "warning", found, "stop no other node until `dayfly peers` shows them in sync")
-        return
-    if facts.responses.ready == 200:
+    elif backlog:
+        yield Finding("ready", level, f"the node is {backlog}", BEHIND_FIX)
+    elif is_ready:
         yield Finding("ready", "good", "the node has caught up with its cluster")
-        return
-    late = node.wall_ms - node.started_at > CATCH_UP_MS
-    fix = "connect the node to another node; see the peers below" if late else "wait a moment"
-    yield Finding(
-        "ready", "bad" if late else "warning", "the node has not caught up with its cluster yet", fix
-    )
+    else:
+        fix = "connect the node to another node; see the peers below" if is_late else "wait a moment"
+        yield Finding("ready", level, "the node has not caught up with its cluster yet", fix)
 
 
 def _free_ports(facts: Facts) -> Iterator[Finding]:
@@ -321,7 +330,8 @@ def _peers(facts: Facts, node: NodeState) -> Iterator[Finding]:
         if peer.drops >= DROPS_WARN and peer.state != "stopped" and node.tier == "mesh":
             found = f"the link to {peer.name} has ended {peer.drops} times in the last 10 minutes"
             fix = (
-                "the log has each reason; if it ends whenever much is sent, the path drops large packets:"
+                "the log has each reason; the network may be interrupted or overloaded; only if short posts"
+                " arrive and each post of 5 kB ends the link, the path drops large packets:"
                 " lower the MTU (try 1280) or clamp the MSS on the router or VPN"
             )
             yield Finding("link", "warning", found, fix)

@@ -26,7 +26,7 @@ def scrape(node: NodeProcess) -> dict[str, Samples]:
     return read(text)
 
 
-def value(families: dict[str, Samples], name: str, **labels: str) -> float:
+def value(families: dict[str, Samples], name: str, /, **labels: str) -> float:
     """Return the value of one metric."""
     return families[name][name, tuple(labels.items())]
 
@@ -99,6 +99,8 @@ def test_a_cluster_counts_pushes_acks_and_peers() -> None:
         assert value(found, "dayfly_peers", state="up") == 1
         assert value(found, "dayfly_peers", state="lost") == 0
         assert value(found, "dayfly_members") == 2
+        (peer,) = a.peers
+        assert 0 <= value(found, "dayfly_sync_age_seconds", name=peer["name"], peer=peer["id"][:12]) < 60
         wait_until(lambda: len(scrape(a)["dayfly_clock_skew_seconds"]) == 1, "the clock is measured")
         wait_until(lambda: value(scrape(a), "dayfly_expired_total") == 5, "all five records have expired")
         assert value(scrape(a), "dayfly_records") == 0

@@ -354,6 +354,38 @@ def test_a_link_that_ends_again_and_again_is_a_warning_in_a_mesh(shown):
     ((level, fix),) = of("link", facts(shown, peer(drops=3)))
     assert level == "warning"
     assert "MTU" in fix
+    assert fix.index("overloaded") < fix.index("MTU")
+
+
+@pytest.mark.parametrize(
+    ("held", "tombstones", "theirs", "in_sync", "expected"),
+    [
+        (16_789, 0, 27_000, False, "is behind birch by about 10,000 records"),
+        (16_789, 0, 27_000, None, "is behind birch by about 10,000 records"),
+        (5000, 0, 5100, False, "is behind birch by about 100 records"),
+        (3, 0, 20, False, "is behind birch by about 17 records"),
+        (3, 0, 4, False, "is behind birch by 1 record"),
+        (5000, 0, 5099, False, "has caught up with its cluster"),  # a stream on a slow link
+        (5000, 0, 9000, True, "has caught up with its cluster"),  # a stream on a fast link
+        (5000, 4000, 9000, False, "has caught up with its cluster"),
+        (9000, 0, 5000, False, "has caught up with its cluster"),
+        (0, 0, 0, None, "has caught up with its cluster"),
+    ],
+)
+def test_a_peer_that_clearly_holds_more_is_named(shown, held, tombstones, theirs, in_sync, expected):
+    peers = [peer(name="yew", records=held, in_sync=False), peer(records=theirs, in_sync=in_sync)]
+    gathered = facts(shown, *peers, records=held, withdrawals=tombstones)
+    (ready,) = (finding for finding in findings(gathered) if finding.check == "ready")
+    assert ready.found == f"the node {expected}"
+    assert ready.level == ("warning" if "behind" in expected else "good")
+
+
+def test_a_new_node_that_copies_for_long_is_not_told_to_connect(shown):
+    gathered = facts(shown, peer(records=9000), started_at=0)
+    gathered = replace(gathered, responses=replace(gathered.responses, ready=503))
+    ((level, fix),) = of("ready", gathered)
+    assert level == "bad"
+    assert fix.startswith("keep both nodes running")
 
 
 def test_nodes_that_are_heard_in_vain_point_to_the_firewall(shown):

@@ -1,8 +1,15 @@
-"""The status's warnings about missing links to other nodes, and about a missing membership."""
+"""The status's warnings about missing links to other nodes, a missing membership, and a backlog."""
 
+from collections.abc import Sequence
+
+from cluster.engine.contacts import Contact
 from cluster.registry.machines import MEMBERS_MAX
-from cluster.status import ClusterStatus, PeerView
+from cluster.status import ClusterStatus, PeerView, sync_ages_s
+from node.schema.backlog import BEHIND_FIX, describe_backlog
 from node.schema.notify import WarningView
+
+# A shorter backlog is usual after a burst.
+BEHIND_WARN_S = 60.0
 
 
 def link_warnings(cluster: ClusterStatus, is_cut_off: bool) -> list[WarningView]:
@@ -24,6 +31,19 @@ def link_warnings(cluster: ClusterStatus, is_cut_off: bool) -> list[WarningView]
     if cluster.is_beyond_limit:
         found = f"this machine is not watched: the cluster already has {MEMBERS_MAX} members"
         return [WarningView(found, "make room: dayfly forget NAME")]
+    return []
+
+
+def backlog_warnings(
+    held: int, peers: Sequence[PeerView], contacts: Sequence[Contact], now_s: float
+) -> list[WarningView]:
+    """Warn if this node, which has `held` records, has been behind a peer for a while."""
+    ages_s = sync_ages_s(peers, contacts, now_s)
+    # A contact also counts as in sync if a full store keeps the two from agreeing. That has its own warning.
+    differing = {contact.node_id.hex() for contact in contacts if not contact.in_sync}
+    overdue = [peer for peer in peers if peer.id in differing and ages_s[peer.id] >= BEHIND_WARN_S]
+    if backlog := describe_backlog(held, overdue):
+        return [WarningView(f"this node is {backlog}", BEHIND_FIX)]
     return []
 
 
