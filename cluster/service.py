@@ -22,6 +22,7 @@ from cluster.engine.engine import Engine
 from cluster.files.census import Census
 from cluster.files.data_connections import FILES_FEATURE, DataConnections
 from cluster.keys.cluster_key import ClusterKey
+from cluster.links.catch_up_log import CatchUpLog
 from cluster.links.connector import Connector
 from cluster.links.encryption import LinkSecurity
 from cluster.links.flow_control import Backpressure
@@ -119,6 +120,7 @@ class ClusterService:
         self._nursery: trio.Nursery | None = None
         self._announcements_dropped_total = 0
         self._link_log = LinkLog()
+        self.catch_ups = CatchUpLog(self.engine.membership.peers)
         self._other_clusters = OtherClusters()
         self._other_logged = False
         self.is_leaving = False
@@ -347,8 +349,10 @@ class ClusterService:
         try:
             now = self._clock()
             while self._inbox:
-                for effect in self.engine.handle(self._inbox.popleft(), now):
+                event = self._inbox.popleft()
+                for effect in self.engine.handle(event, now):
                     self._carry_out(effect)
+                self.catch_ups.note(event, now.s)
             # A deadline that has passed stays, so that the engine learns how late its timer is.
             due_s = self.engine.deadline_s
             if now.s < self._due_s and (due_s < self._due_s or self._due_s < min(due_s, now.s + POSTPONE_S)):

@@ -84,6 +84,7 @@ class Config:
     waits_to_be_found: bool = True  # see `EngineConfig`; only `run_node` turns it off
     record_memory: int = 64 * 1024 * 1024
     compression: str = "auto"
+    is_demo: bool = False
 
     @property
     def access(self) -> NodeAccess:
