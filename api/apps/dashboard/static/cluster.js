@@ -1,7 +1,9 @@
 // The cluster panel: a map or a table of all nodes, and a card with details of the selected node.
 
+import { Counts } from "./counts.js";
 import { $ } from "./dom.js";
-import { count, duration, measured } from "./format.js";
+import { count, duration, measured, visible } from "./format.js";
+import { put } from "./list.js";
 import { Map as ClusterMap } from "./map.js";
 import { stateWords } from "./states.js";
 
@@ -25,13 +27,6 @@ function forget({ state, id, name }) {
 const COLUMNS = [
   { title: "Node", of: (node) => node.name, text: (node) => node.name },
   { title: "State", of: (node) => node.state, text: (node) => stateWords(node) },
-  { title: "Round trip", of: (node) => node.rtt_ms ?? -1, text: (node) => ms(node.rtt_ms), number: true },
-  {
-    title: "Clock",
-    of: (node) => node.offset_ms ?? 0,
-    text: (node) => (isUnknown(node.offset_ms) ? "–" : `${node.offset_ms} ms`),
-    number: true,
-  },
   {
     title: "Stored",
     of: (node) => node.records ?? -1,
@@ -39,6 +34,13 @@ const COLUMNS = [
     number: true,
   },
   { title: "In sync", of: (node) => same(node.in_sync), text: (node) => same(node.in_sync) },
+  { title: "Round trip", of: (node) => node.rtt_ms ?? -1, text: (node) => ms(node.rtt_ms), number: true },
+  {
+    title: "Clock",
+    of: (node) => node.offset_ms ?? 0,
+    text: (node) => (isUnknown(node.offset_ms) ? "–" : `${node.offset_ms} ms`),
+    number: true,
+  },
   { title: "Address", of: (node) => node.address, text: (node) => node.address },
 ];
 
@@ -46,6 +48,8 @@ export class Cluster {
   constructor() {
     this.map = new ClusterMap($("map"), (key) => this.#choose(key));
     this.nodes = [];
+    this.reported = []; // the same nodes, before `counts` has annotated them
+    this.counts = new Counts();
     this.chosen = null;
     this.sorted = { column: 0, up: true };
     this.cells = new Map();
@@ -55,8 +59,17 @@ export class Cluster {
   }
 
   show(nodes) {
-    this.nodes = nodes;
-    this.map.show(nodes, this.chosen);
+    const now = performance.now();
+    this.reported = nodes;
+    this.nodes = this.counts.annotate(nodes, now);
+    this.map.show(this.nodes, this.chosen);
+    put(
+      $("map-about"),
+      nodes.length > 1
+        ? `The view from ${nodes[0].name}: there is no leader. Peers report their counts every few seconds.`
+        : "",
+    );
+    put($("map-news"), this.counts.news(now));
     this.#table();
     this.#card();
   }
@@ -75,6 +88,19 @@ export class Cluster {
     else this.map.pulseIn(source);
   }
 
+  /** The form is about to post a record. */
+  posting() {
+    this.beforePost = this.counts.snapshot();
+  }
+
+  /** Show the receipt of that post on the map. */
+  confirmed({ result, reach }) {
+    if (result !== "stored" || !this.reported.length) return;
+    const peers = (reach?.peers ?? []).map(({ name }) => visible(name));
+    this.counts.confirmed([this.reported[0].name, ...peers], this.beforePost, performance.now());
+    this.show(this.reported);
+  }
+
   #view(asMap) {
     $("map-view").hidden = !asMap;
     $("table-view").hidden = asMap;
@@ -84,7 +110,7 @@ export class Cluster {
 
   #choose(key) {
     this.chosen = this.chosen === key ? null : key;
-    this.show(this.nodes);
+    this.show(this.reported);
   }
 
   #card() {

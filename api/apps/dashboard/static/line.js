@@ -1,11 +1,13 @@
 // The line that says whether everything is fine, in the header and in the tab's title and icon, and the
 // warnings below it.
 // The node words the line. Without its answer the state is unknown, whatever it said last.
+// While all is fine on a page that opens on the cluster, the line says whether the nodes hold the same records.
 
 import { $ } from "./dom.js";
 import { visible } from "./format.js";
+import { opensOnCluster } from "./layout.js";
 import { WRONG } from "./list.js";
-import { readsEverything } from "./session.js";
+import { CONNECTED } from "./status.js";
 
 /** The colour and the sign of the tab's icon, for each state but "member", which keeps the logo. */
 const ICONS = {
@@ -39,11 +41,9 @@ export class Line {
     this.name = "";
     this.words = "";
     this.warned = "";
-    this.watchesNothing = false;
-    this.hasRecords = true;
-    // A line that is run as it stands must not send alarms to a topic that others read.
-    $("step-topic").textContent =
-      `dayfly-${Array.from(crypto.getRandomValues(new Uint8Array(10)), (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
+    this.answer = null;
+    /** @type {?string[]} */
+    this.replication = ["wait", "Connecting"];
     document.addEventListener("dayfly-status", (event) =>
       this.#answered(/** @type {CustomEvent} */ (event).detail),
     );
@@ -54,9 +54,17 @@ export class Line {
     this.onTitle([this.words, name].filter(Boolean).join(" · "));
   }
 
-  counted(records) {
-    this.hasRecords = records > 0;
-    this.#offerSteps();
+  /** Note what the cluster's panel says about the records of these nodes. */
+  replicated(state, words, nodes) {
+    const missing = nodes.filter((node) => node.state === "lost" || node.state === "suspect");
+    const who = missing.length === 1 ? `${missing[0].name} does` : `${missing.length} nodes do`;
+    if (state === "lost")
+      this.replication = null; // Only the page's connection has failed.
+    else if (missing.length) this.replication = ["suspect", `${who} not answer`];
+    else if (state === "up" && !words.startsWith(CONNECTED))
+      this.replication = ["member", "One node, no peers"];
+    else this.replication = [state, words.replace(CONNECTED, "")];
+    if (this.answer) this.#summarize();
   }
 
   show(state, words) {
@@ -70,17 +78,17 @@ export class Line {
   }
 
   #answered({ body: answer, refusal }) {
-    if (answer) this.show(stateOf(answer), visible(answer.summary));
+    this.answer = answer;
+    if (answer) this.#summarize();
     else this.show("wait", `Unknown: ${refusal?.cause ?? "no connection"}`);
     this.#warn(answer?.warnings ?? (refusal?.why ? [{ found: refusal.why }] : []));
-    this.watchesNothing = answer?.checks.length === 0;
-    $("step-destination").hidden = answer?.destinations.length > 0;
-    $("step-machine").hidden = answer?.machines.length > 1;
-    this.#offerSteps();
   }
 
-  #offerSteps() {
-    $("steps").hidden = this.hasRecords || !this.watchesNothing || !readsEverything();
+  #summarize() {
+    const { answer, replication } = this;
+    if (answer.ok && replication && opensOnCluster(answer)) this.show(replication[0], replication[1]);
+    else this.show(stateOf(answer), visible(answer.summary));
+    $("health").classList.toggle("repeated", $("health-words").textContent.endsWith(this.words));
   }
 
   /** Drawing the same warnings again would end the selection of somebody who copies a fix. */

@@ -8,6 +8,7 @@ import { Connection } from "./connection.js";
 import { $ } from "./dom.js";
 import { start as startElsewhere } from "./elsewhere.js";
 import { Feed } from "./feed.js";
+import { arrangePanels } from "./layout.js";
 import { Line } from "./line.js";
 import { start as startOverview } from "./overview.js";
 import { offerPhone } from "./phone.js";
@@ -15,6 +16,7 @@ import { PostForm } from "./post.js";
 import { Propagation } from "./propagation.js";
 import { checkSession, enter, onSession, readsEverything, session } from "./session.js";
 import { Status } from "./status.js";
+import { Steps } from "./steps.js";
 import { Topics } from "./topics.js";
 import { acceptFiles } from "./upload.js";
 import { start as startValues } from "./values.js";
@@ -24,11 +26,13 @@ import { offerViews } from "./views.js";
 await enter();
 onSession(showPanels);
 offerViews();
+arrangePanels();
 if (session.kind === "account") await new Promise(() => {}); // it may use nothing below
 const mayRead = session.read.length > 0;
 
 const cluster = new Cluster();
 const propagation = new Propagation();
+const steps = new Steps();
 let readyId = null; // a node has a new id after each start
 const status = new Status((nodes, others) => {
   if (status.node.ready && status.node.id !== readyId) {
@@ -40,6 +44,7 @@ const status = new Status((nodes, others) => {
   if (readsEverything()) {
     cluster.show(nodes);
     cluster.others(others);
+    steps.show(status.node, nodes);
   }
   line.named(nodes[0].name);
   if (mayRead) videos.refresh();
@@ -50,14 +55,19 @@ const alerts = new Alerts(status.now);
 const line = new Line((title) => alerts.named(title));
 // A page that may not read gets no status, and can only say whether it is connected.
 if (!mayRead) status.onConnection = (state, words) => line.show(state === "up" ? "member" : state, words);
+else status.onConnection = (state, words) => line.replicated(state, words, status.nodes);
 const feed = new Feed(status, (records) => alerts.add(records));
 const topics = new Topics(feed, (totals) => {
   status.counted(totals);
-  line.counted(totals.records);
+  steps.counted(totals.records);
 });
 const post = new PostForm(
   () => status.node?.access?.writing === "protected",
-  (receipt) => propagation.add(receipt),
+  () => cluster.posting(),
+  (receipt) => {
+    propagation.add(receipt);
+    cluster.confirmed(receipt);
+  },
 );
 acceptFiles();
 offerPhone($("connect-phone"));
@@ -78,6 +88,7 @@ const listener = {
   records: (records) => {
     for (const { source, time_stamp } of records) if (source === "here") status.notBefore(time_stamp);
     feed.add(records);
+    status.recordArrived();
     document.dispatchEvent(new CustomEvent("dayfly-records", { detail: records }));
     topics.changed();
     for (const { source } of records) if (source) cluster.delivered(source);

@@ -2,13 +2,14 @@
 // a grid.
 // A dot runs along a connection when a record arrives over it.
 
+import { count, plural } from "./format.js";
 import { SHAPES, stateLabel, stateWords } from "./states.js";
 
 const RING_MAX = 32;
-/** With more nodes than this, the map has room only for their names. The shape still shows the state. */
-const DETAILED_MAX = 12;
+/** With more nodes than this, the map has room only for names and counts. The shape still shows the state. */
+const DETAILED_MAX = 8;
 const WIDTH = 360;
-const LINE = 14;
+const LINE = 15;
 const LINE_CHARS = 14;
 const PULSE_MS = 500;
 /** The shortest time between two dots on one connection, also if hundreds of records arrive in a second. */
@@ -72,8 +73,8 @@ export class Map {
 
   #ring(nodes) {
     const alone = nodes.length === 1;
-    const [rx, ry] = alone ? [0, 0] : nodes.length <= 8 ? [84, 68] : [104, Math.max(120, nodes.length * 5.5)];
-    const [x, y] = [WIDTH / 2, ry + 48];
+    const { rx, ry, above } = ringSize(nodes.length);
+    const [x, y] = [WIDTH / 2, above + ry];
     this.places = new globalThis.Map(
       nodes.map(({ key }, index) => {
         const angle = (2 * Math.PI * index) / nodes.length - Math.PI / 2;
@@ -121,8 +122,10 @@ export class Map {
         shape: make("path", {}),
         name: make("text", { class: "name" }),
         state: make("text", { class: "state" }),
+        count: make("text", { class: "count" }),
+        note: make("text", { class: "note" }),
       };
-      group.append(mark.halo, mark.shape, mark.name, mark.state);
+      group.append(mark.halo, mark.shape, mark.name, mark.state, mark.count, mark.note);
       group.addEventListener("click", () => this.onChoose(node.key));
       group.addEventListener("keydown", (event) => {
         if (event.key !== "Enter" && event.key !== " ") return;
@@ -133,22 +136,29 @@ export class Map {
       this.layers[3].append(group);
     }
     const { x, y, dx, dy, scale = 1 } = this.places.get(node.key);
-    const said = node.state === "up" || this.crowded ? "" : stateLabel(node);
+    mark.group.classList.toggle("fresh", Boolean(node.note));
     mark.group.dataset.state = node.state;
     set(mark.group, {
       transform: `translate(${x.toFixed(1)} ${y.toFixed(1)}) scale(${scale.toFixed(2)})`,
       "aria-label": `${node.name}: ${stateWords(node)}`,
+      "aria-description": held(node),
       "aria-pressed": String(node.key === chosen),
     });
     set(mark.shape, { d: SHAPES[node.state] ?? SHAPES.member });
-    const anchor = Math.abs(dx) < 0.15 ? "middle" : dx > 0 ? "start" : "end";
-    // In a crowd, a second line would cover the neighbour.
-    const lines = this.crowded ? [node.name] : wrapped(node.name);
-    const below = (lines.length - (said ? 0 : 1)) * LINE;
-    const [tx, ty] =
-      anchor === "middle" ? [0, dy < 0 ? -20 - below : 28] : [dx > 0 ? 18 : -18, 5 - below / 2];
-    label(mark.name, lines, tx, ty, anchor);
-    label(mark.state, said ? [said] : [], tx, ty + lines.length * LINE, anchor);
+    const anchor = Math.abs(dx) < 0.01 ? "middle" : dx > 0 ? "start" : "end";
+    const texts = this.crowded ? briefly(node) : inDetail(node);
+    const below = (Object.values(texts).flat().length - 1) * LINE;
+    const tx = anchor === "middle" ? 0 : 20 * Math.sign(dx);
+    let ty = 5 - below / 2;
+    if (anchor === "middle") ty = dy < 0 ? -22 - below : 31;
+    for (const [part, lines] of Object.entries(texts)) {
+      label(mark[part], lines, tx, ty, anchor);
+      ty += lines.length * LINE;
+    }
+    // A note comes and goes, so it stands where it moves no other line.
+    const note = node.note && !this.crowded ? [node.note] : [];
+    if (anchor === "middle") label(mark.note, note, 20, 4, "start");
+    else label(mark.note, note, tx, ty, anchor);
   }
 
   #links(nodes) {
@@ -179,6 +189,33 @@ export class Map {
       .animate([at(a), at(b)], { duration: PULSE_MS, easing: "ease-in-out" })
       .finished.finally(() => dot.remove());
   }
+}
+
+/** Return the radii of the ring for so many nodes, and the room for the label above it. */
+function ringSize(nodes) {
+  if (nodes === 1) return { rx: 0, ry: 0, above: 20 };
+  if (nodes <= DETAILED_MAX) return { rx: 84, ry: Math.max(68, nodes * 12), above: 68 };
+  return { rx: 92, ry: Math.max(100, nodes * 7), above: 40 };
+}
+
+/** Return the lines beside a node. */
+function inDetail(node) {
+  return {
+    name: wrapped(node.name),
+    state: [stateLabel(node)].filter(Boolean),
+    count: [held(node)].filter(Boolean),
+  };
+}
+
+/** Return one line, because in a crowd a second would cover the neighbour. */
+function briefly({ name, records }) {
+  return { name: [Number.isInteger(records) ? `${name} · ${count(records)}` : name], state: [], count: [] };
+}
+
+/** Return a node's count in words. A node that is reached through others reports none. */
+function held({ records, had }) {
+  if (Number.isInteger(had)) return `had ${count(had)}`;
+  return Number.isInteger(records) ? plural(records, "record") : "";
 }
 
 function make(name, attributes) {

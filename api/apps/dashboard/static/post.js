@@ -7,13 +7,17 @@ import { send, session } from "./session.js";
 
 const TIMEOUT = "5s";
 
+export const curlLogin = () => (session.kind === "token" ? " -u :TOKEN" : " -u USER:PASSWORD");
+
 export class PostForm {
   /**
    * @param {() => boolean} needsCredentials whether posting needs credentials
+   * @param {() => void} onPosting called before each post
    * @param {(receipt: any) => void} onPosted called with the receipt of each accepted record
    */
-  constructor(needsCredentials, onPosted) {
+  constructor(needsCredentials, onPosting, onPosted) {
     this.needsCredentials = needsCredentials;
+    this.onPosting = onPosting;
     this.onPosted = onPosted;
     this.busy = false;
     $("post").addEventListener("submit", (event) => {
@@ -40,11 +44,8 @@ export class PostForm {
     const { raw, id, wait } = formValues();
     const query = wait ? "?wait=all" : "";
     const body = shellWord(raw || "hello");
-    const [curlLogin, cliLogin] =
-      session.kind === "token"
-        ? [" -u :TOKEN", "--token TOKEN"]
-        : [" -u USER:PASSWORD", "--user USER:PASSWORD"];
-    const login = this.needsCredentials() ? curlLogin : "";
+    const cliLogin = session.kind === "token" ? "--token TOKEN" : "--user USER:PASSWORD";
+    const login = this.needsCredentials() ? curlLogin() : "";
     const target = id
       ? `-X PUT --data-raw ${body} ${shellWord(`${location.origin}/v1/records/${encodeURIComponent(id)}${query}`)}`
       : `--data-raw ${body} ${shellWord(`${location.origin}/v1/records${query}`)}`;
@@ -63,6 +64,7 @@ export class PostForm {
   async #post() {
     if (this.busy) return;
     this.busy = true;
+    this.onPosting();
     $("post-send").setAttribute("aria-disabled", "true");
     this.#show("", "Posting …");
     try {

@@ -7,6 +7,8 @@ import { count, duration, visible } from "./format.js";
 import { readsEverything } from "./session.js";
 
 const EVERY_MS = 2000;
+/** How long after a new record the state is loaded again. The map's dot has then arrived. */
+const AFTER_RECORD_MS = 500;
 
 /** Samples of the clock offset. The one with the shortest round trip is used. */
 const CLOCKS_MAX = 8;
@@ -14,6 +16,9 @@ const CLOCKS_MAX = 8;
 const NO_WEBSOCKET =
   "No live updates: the node answers, but its WebSocket fails. " +
   "A proxy must pass on Upgrade, Connection and Host.";
+
+/** Begins the sentence about a node that shares its records with others. */
+export const CONNECTED = "Connected: ";
 
 const DEFAULT_CLUSTER = "dayfly";
 
@@ -37,6 +42,7 @@ export class Status {
     this.offsetMs = 0; // the node's clock minus the browser's
     this.offsetErrorMs = 0; // half the round trip of that measurement
     this.clocks = [];
+    this.hurriedAt = -Infinity;
     this.names = new Map();
     this.totals = null; // of `/v1/topics`; those of `/v1/node` include hidden records
     setInterval(() => document.hidden || this.refresh(), EVERY_MS);
@@ -59,6 +65,13 @@ export class Status {
     this.connected = up;
     this.refresh();
     this.#draw();
+  }
+
+  /** A record has arrived, so the counts change. A stream of records doubles the requests at most. */
+  recordArrived() {
+    if (document.hidden || performance.now() - this.hurriedAt < EVERY_MS) return;
+    this.hurriedAt = performance.now();
+    setTimeout(() => this.refresh(), AFTER_RECORD_MS);
   }
 
   counted(totals) {
@@ -117,7 +130,7 @@ export class Status {
       address: node.peer,
       http: location.origin,
       state: "self",
-      in_sync: node.in_sync,
+      in_sync: node.ready && node.in_sync,
       records: node.records + node.withdrawals,
       version: node.version,
       link: node.links,
@@ -153,8 +166,8 @@ export class Status {
       $("health").querySelector("use").setAttribute("href", `#mark-${state}`);
       $("health-words").textContent = words;
       $("trouble").textContent = words === NO_WEBSOCKET ? words : "";
-      this.onConnection(state, words);
     }
+    this.onConnection(state, words);
     if (!node) return;
     $("node-name").textContent = node.name;
     $("subtitle").textContent =
@@ -184,9 +197,13 @@ function replication(node, nodes) {
   const vias = nodes.filter(({ state, via }) => state === "member" && via).map(({ via }) => via);
   if (vias.length) {
     const through = new Set(vias).size === 1 ? vias[0] : "others";
-    return ["up", `Connected: ${node.members} nodes, ${vias.length} through ${through}`];
+    return ["up", `${CONNECTED}${node.members} nodes, ${vias.length} through ${through}`];
   }
-  return ["up", `Connected: ${node.members} nodes hold the same records`];
+  const silent = nodes.filter(({ state }) => state === "suspect").length;
+  if (silent) return ["up", `${CONNECTED}${node.members} nodes, ${silent} silent`];
+  if (nodes.some(({ state, in_sync: same }) => state === "up" && same === null))
+    return ["up", `${CONNECTED}${node.members} nodes, comparing their records`];
+  return ["up", `${CONNECTED}${node.members} nodes hold the same records`];
 }
 
 /** Make the control characters in the texts of a peer visible. */

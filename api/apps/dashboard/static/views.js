@@ -41,12 +41,4 @@ export function offerViews() {
     "click",
     () => $("post-open").ariaExpanded === "true" && $("post-raw").focus(),
   );
-  // The panels move in the document, so that the keyboard and screen readers follow the order on the screen.
-  const wide = matchMedia("(min-width: 900px)");
-  const place = () =>
-    wide.matches
-      ? $("values").before($("machines"), $("destinations"))
-      : $("watched").append($("machines"), $("destinations"));
-  wide.addEventListener("change", place);
-  place();
 }
