@@ -20,6 +20,7 @@ from api.openapi.declare import JSON, PLAIN, TEXT, Parameter, ResponseDoc, opera
 from api.routes.listing import PAGE_RECORDS_MAX
 from api.statistics import ServerStatistics
 from cluster.config import LINK_LIMITS
+from cluster.links.catch_up_log import CaughtUp
 from cluster.registry.machines import MEMBER, REPLACED
 from cluster.status import LinksView, PeerView
 from cluster.tokens.access import anonymous_prefixes
@@ -87,7 +88,8 @@ class NodeView(msgspec.Struct, frozen=True):
     `members` counts every node that can be reached, this one included, and `peers_up` the direct links.
     `isolated` is true if the node should have peers and has none. `default_prefix` goes before the ids that
     are made for this client: the first prefix under which its token may post. `member` is the id under which
-    the cluster remembers this machine, or empty. It is watched if it also has a `down_after_s`."""
+    the cluster remembers this machine, or empty. It is watched if it also has a `down_after_s`.
+    `caught_up` is the latest catch-up since the start, if there was one."""
 
     id: str
     name: str
@@ -128,6 +130,7 @@ class NodeView(msgspec.Struct, frozen=True):
     member: str = ""
     down_after_s: float | None = None
     memory_shortage: MemoryShortage | None = None
+    caught_up: CaughtUp | None = None
 
 
 class ReducedAccessView(msgspec.Struct, frozen=True):
@@ -364,6 +367,7 @@ def _node_view(
         member=machines.own_id if machines.own else "",
         down_after_s=node.config.down_after_s,
         memory_shortage=memory_shortage(node.config, memory_limit()),
+        caught_up=node.cluster.catch_ups.last,
         loop_lag=node.lag.view(),
         clients=statistics,
         feeds=feeds.statistics,

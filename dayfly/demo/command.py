@@ -72,7 +72,7 @@ def demo(
     machines cannot reach these nodes. Ctrl-C stops all of them.
     """
     from dayfly.demo.folders import Folders
-    from dayfly.demo.nodes import Fleet, choose_ports, dayfly_command, plan_nodes
+    from dayfly.demo.nodes import Fleet, choose_ports, dayfly_command, further_arguments, plan_nodes
     from dayfly.demo.run import run_demo
 
     try:
@@ -91,14 +91,28 @@ def demo(
     gathered = gather({key: [text] for key, text in given.items() if text is not None}, os.environ, file)
     config, links = _checked(gathered)
     shared = {key: text for key in given if key != "data_dir" and (text := gathered[key][-1].text)}
-    shared |= {"config": str(file)} if file else {}
+    changed = {key: text for key, text in shared.items() if gathered[key][-1].source != "default"}
+    if file:
+        shared["config"] = changed["config"] = str(file)
+    further = further_arguments(http_ports, peer_ports, changed)
+    if config.lan:  # The node that the user adds must not open the demo to other machines.
+        further.append("--no-lan")
     down_after = _down_after(gathered) if count > 1 and config.validator != "ed25519" else ""
     shared["down_after"] = down_after or "off"
     folders = Folders()
     command = dayfly_command(short=True)
     logs = folders.logs
     plan = DemoSettings(
-        count, shared["ttl"], shared["cluster"], command, logs, links, tuple(taken), down_after
+        count=count,
+        ttl=shared["ttl"],
+        cluster=shared["cluster"],
+        command=command,
+        logs=logs,
+        links=links,
+        taken=tuple(taken),
+        down_after=down_after,
+        further=tuple(further),
+        takes_md5=config.validator == "md5",
     )
     data = config.data_dir or (folders.data if down_after else None)
     nodes = plan_nodes(http_ports, peer_ports, shared, logs, data)

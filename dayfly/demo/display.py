@@ -13,7 +13,7 @@ from rich.text import Text
 
 from dayfly.demo.story import DemoSettings, Event, NodeSnapshot, State
 from node.inputs.names import plain
-from node.system import in_foreground, moves_cursor, single_keys
+from node.system import LINE_CONTINUES, in_foreground, moves_cursor, shell_line, single_keys
 from validator.series import RECOVERED_TAG
 
 # With three nodes, the whole display then fits into 24 lines.
@@ -21,6 +21,8 @@ EVENTS_MAX = 4
 
 # Narrower terminals get no pid column.
 PIDS_COLUMNS = 64
+
+_SHOWN_ELSEWHERE = ("start", "starting", "status", "hint", "ready")
 
 _COLOURS = ("yellow", "green", "magenta", "cyan", "blue", "red")
 _STATE_STYLES = {
@@ -61,12 +63,11 @@ class LiveTable:
         self._events: deque[Event] = deque(maxlen=EVENTS_MAX)
 
     def show(self, nodes: Sequence[NodeSnapshot], events: Sequence[Event]) -> None:
-        self._events.extend(e for e in events if e.event not in ("start", "status", "hint", "ready"))
+        self._events.extend(e for e in events if e.event not in _SHOWN_ELSEWHERE)
         self._live.update(self._picture(nodes), refresh=True)
 
     def _picture(self, nodes: Sequence[NodeSnapshot]) -> RenderableType:
         rows = [("page", f"{nodes[0].url}/")]
-        rows += [("" if i else "try", t) for i, t in enumerate(self._plan.tries(nodes))]
         rows += [("logs", str(self._plan.logs)), ("links", self._plan.links)]
         if self._plan.watching:
             rows.append(("watch", self._plan.watching))
@@ -78,15 +79,38 @@ class LiveTable:
         details.add_column(overflow="fold")
         for row in rows:
             details.add_row(*map(Text, row))
-        pids = self._live.console.width >= PIDS_COLUMNS
-        return Group(
+        console = self._live.console
+        parts: list[RenderableType] = [
             Text(f"{self._plan.headline}   Ctrl-C stops all", style="bold"),
+            node_table(nodes, self.selected if self.keys else None, pids=console.width >= PIDS_COLUMNS),
             "",
-            node_table(nodes, self.selected if self.keys else None, pids=pids),
+            Text(f"# In another terminal, post to {nodes[0].name} and list on {nodes[-1].name}:", "dim"),
+            *(_command(words, console.width) for words in self._plan.examples(nodes)),
+            Text("# Add a node:", "dim"),
+            _command(self._plan.adding, console.width),
             "",
             details,
-            *map(_event_line, self._events),
-        )
+        ]
+        # The terminal would cut off the newest events, so the oldest give way.
+        room = max(console.height - len(console.render_lines(Group(*parts))), 1)
+        return Group(*parts, *map(_event_line, list(self._events)[-room:]))
+
+
+def _command(words: Sequence[str], width: int) -> Text:
+    """Break a command before its options, so that a shell reads the pasted lines as one."""
+    pieces = [shell_line(words[:1])]
+    for word in words[1:]:
+        if word.startswith("-"):
+            pieces.append(word)
+        else:
+            pieces[-1] += f" {shell_line([word])}"
+    lines = pieces[:1]
+    for piece in pieces[1:]:
+        if len(f"{lines[-1]} {piece} {LINE_CONTINUES}") <= width:
+            lines[-1] += f" {piece}"
+        else:
+            lines.append(f"  {piece}")
+    return Text(f" {LINE_CONTINUES}\n".join(lines))
 
 
 def _event_line(event: Event) -> Text:

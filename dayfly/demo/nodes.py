@@ -13,7 +13,7 @@ import msgspec
 import trio
 
 from dayfly.demo.folders import child_environment
-from dayfly.demo.story import LOOPBACK, NAMES, NodeSnapshot, State
+from dayfly.demo.story import LOOPBACK, NAMES, CatchUp, NodeSnapshot, State
 from node.apps.alerts.members.notices import PREFIX
 from node.schema.records import ReceivedRecord, RecordPage
 from node.system import OWN_PROCESS_GROUP, ask_to_stop, runs_shell_scripts, shell_line
@@ -95,6 +95,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     in_sync: bool
     records: int
     down_after_s: float | None = None
+    caught_up: CatchUp | None = None
 
 
 class _Peer(msgspec.Struct, frozen=True):
@@ -177,6 +178,7 @@ class DemoNode:
             records=None if self.status is None else self.status.records,
             in_sync=None if self.status is None else self.status.in_sync,
             watches=self.watches,
+            caught_up=None if self.status is None else self.status.caught_up,
         )
 
     def log_tail(self, lines: int = 12) -> str:
@@ -191,15 +193,27 @@ def plan_nodes(
     for i, (http_port, peer_port) in enumerate(zip(http_ports, peer_ports, strict=True)):
         name = NAMES[i]
         arguments = ["--name", name, "--http", f"{LOOPBACK}:{http_port}"]
-        arguments += ["--peer", f"{LOOPBACK}:{peer_port}", "--no-lan", "--files", "all"]
+        arguments += ["--peer", f"{LOOPBACK}:{peer_port}", "--no-lan", "--files", "all", "--demo"]
         if len(peer_ports) > 1:  # needed if multicast does not work here
             arguments += ["--join", f"{LOOPBACK}:{peer_ports[0 if i else 1]}"]
-        for key, text in shared.items():
-            arguments += [f"--{key.replace('_', '-')}", text]
+        arguments += _as_flags(shared)
         if data_dir is not None:
             arguments += ["--data-dir", str(data_dir.absolute() / name)]
         nodes.append(DemoNode(name, shared["cluster"], http_port, tuple(arguments), logs / f"{name}.log"))
     return nodes
+
+
+def further_arguments(http_ports: list[int], peer_ports: list[int], settings: dict[str, str]) -> list[str]:
+    """Return the arguments of `dayfly up` for a node that the user adds."""
+    try:
+        (port,), _ = free_ports(http_ports[-1] + 1, 1)
+    except ValueError:
+        port = 0  # The system chooses one.
+    return ["--demo", "--http", str(port), *_as_flags(settings), "--join", f"{LOOPBACK}:{peer_ports[0]}"]
+
+
+def _as_flags(settings: dict[str, str]) -> list[str]:
+    return [word for key, text in settings.items() for word in (f"--{key.replace('_', '-')}", text)]
 
 
 # --- processes ------------------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 """Turn changes of the demo's nodes into events, and suggest commands to try. No I/O."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from enum import Enum
 from pathlib import Path
 
@@ -23,6 +23,8 @@ NAMES = (
     *("willow", "xenon", "yarrow", "zinnia", "aspen", "basalt", "clover", "drift", "elm", "fern"),
 )
 
+_FIRST_POST = '{"id":"a","raw":"hello","signature":"5d41402abc4b2a76b9719d911017c592"}'
+
 
 class State(Enum):
     STARTING = "starting"
@@ -42,6 +44,16 @@ class State(Enum):
     @property
     def answers(self) -> bool:
         return self in (State.CATCHING_UP, State.UP, State.BY_HAND)
+
+
+@dataclass(frozen=True, slots=True)
+class CatchUp:
+    """`caught_up` of `/v1/node`."""
+
+    number: int
+    records: int
+    took_ms: int
+    peers: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +78,7 @@ class NodeSnapshot:
     records: int | None = None
     in_sync: bool | None = None
     watches: int = 0
+    caught_up: CatchUp | None = None
 
     @property
     def url(self) -> str:
@@ -100,6 +113,8 @@ class DemoSettings:
         links: `open`, or `encrypted` and the key's fingerprint.
         taken: HTTP ports that were skipped because they are in use.
         down_after: empty if the nodes do not watch each other.
+        further: the arguments of `dayfly up` for one more node.
+        takes_md5: whether a post's signature is its MD5. Any other needs a key, so no example can show it.
     """
 
     count: int
@@ -110,6 +125,8 @@ class DemoSettings:
     links: str = "open"
     taken: tuple[int, ...] = ()
     down_after: str = ""
+    further: tuple[str, ...] = ()
+    takes_md5: bool = True
 
     @property
     def headline(self) -> str:
@@ -138,16 +155,25 @@ class DemoSettings:
         ]
         return [Event(DEMO, "start", text, fields), *skipped]
 
-    def tries(self, nodes: Sequence[NodeSnapshot]) -> list[str]:
-        """Return shell commands for the user to try: post to the first node, and read from the last node."""
+    @property
+    def adding(self) -> list[str]:
+        """The command that adds a node."""
+        return [*self.command, "up", *self.further]
+
+    def examples(self, nodes: Sequence[NodeSnapshot]) -> list[list[str]]:
+        """Return commands for the user to try: post to the first node, and read from the last node."""
         first = nodes[0]
-        last = nodes[-1]
-        words = [*self.command, "post", "hello", "--node", first.url]
-        return [
-            f"{CURL} -d hello {first.url}/v1/records",
-            f"{CURL} {last.url}/v1/records",
-            shell_line(words if first.http_port != 8080 else words[:-2]),
-        ]
+        post = [CURL, f"{first.url}/postNewData", "-d", _FIRST_POST]
+        if not self.takes_md5:
+            post = [CURL, f"{first.url}/v1/records", "-d", "hello"]
+        by_command = [*self.command, "post", "hello"]
+        if first.http_port != 8080:
+            by_command += ["--node", first.url]
+        return [post, [CURL, "-X", "POST", f"{nodes[-1].url}/listAllRecentData"], by_command]
+
+    def tries(self, nodes: Sequence[NodeSnapshot]) -> list[str]:
+        """Return the examples as lines for a shell."""
+        return [shell_line(words) for words in self.examples(nodes)]
 
 
 class Story:
@@ -159,6 +185,7 @@ class Story:
         self._notices: set[str] = set()
         self._states: dict[str, State] = {}
         self._statuses: dict[str, tuple[object, ...]] = {}
+        self._catch_ups: dict[str, CatchUp | None] = {}
         self.all_ready = False
 
     def update(self, nodes: Sequence[NodeSnapshot]) -> list[Event]:
@@ -166,7 +193,7 @@ class Story:
         for node in nodes:
             events += self._change(self._states.get(node.name, State.STARTING), node)
             if node.state.answers:
-                events += self._status(node)
+                events += self._status(node) + self._catch_up(node)
             self._states[node.name] = node.state
         if not self.all_ready and all(self._complete(node) for node in nodes):
             self.all_ready = True
@@ -220,10 +247,9 @@ class Story:
             return []
         self._statuses[node.name] = status
         others = node.others(self._plan.count)
-        records = "1 record" if node.records == 1 else f"{node.records} records"
         sync = "in sync" if node.in_sync else "not in sync yet"
         linked = "" if node.peers == node.reached else f" ({node.peers} directly)"
-        text = f"sees {node.reached} of {others} other nodes{linked}, has {records}, {sync}"
+        text = f"sees {node.reached} of {others} other nodes{linked}, has {_records(node.records)}, {sync}"
         fields: dict[str, object] = {
             "peers": node.peers,
             "of": others,
@@ -233,14 +259,29 @@ class Story:
         }
         return [Event(node.name, "status", text if ready else f"{text}, not ready yet", fields)]
 
+    def _catch_up(self, node: NodeSnapshot) -> list[Event]:
+        told = self._catch_ups.get(node.name)
+        done = self._catch_ups[node.name] = node.caught_up
+        if done is None or done == told:
+            return []
+        took = f"{done.took_ms} ms" if done.took_ms < 1000 else f"{done.took_ms / 1000:.1f} s"
+        text = f"caught up: fetched {_records(done.records)} from {', '.join(done.peers)} in {took}"
+        return [Event(node.name, "caught-up", plain(text), asdict(done))]
+
     def _ready(self, nodes: Sequence[NodeSnapshot]) -> list[Event]:
         tries = self._plan.tries(nodes)
+        add = shell_line(self._plan.adding)
         page = f"{nodes[0].url}/"
         start = f"all {len(nodes)} nodes are ready. Try:" if len(nodes) > 1 else "the node is ready. Try:"
         text = "\n  ".join([start, f"open {page} in a browser", *tries])
-        events = [Event(DEMO, "ready", text, {"try": tries, "dashboard": page})]
+        text += f"\nto add a node:\n  {add}"
+        events = [Event(DEMO, "ready", text, {"try": tries, "add": add, "dashboard": page})]
         for node in nodes:
             kill = f"{KILL} {node.pid}"
             text = f"to kill it: {kill}   to start it again: {node.command}"
             events.append(Event(node.name, "hint", text, {"kill": kill, "command": node.command}))
         return events
+
+
+def _records(count: int | None) -> str:
+    return "1 record" if count == 1 else f"{count} records"

@@ -88,7 +88,9 @@ def warnings(
     watched = {value.name for value in values if value.down_after_ms}
     others = {machine.value.name: machine.is_present for machine in members.others()}
     found = [warning for view in views for warning in _of_rule(view, others)]
-    return [*found, *_unforwarded(node, watched, checks), *_unwatched(node, views, watched)]
+    # A demo shows the notices about its nodes on its own screen.
+    to_forward = set[str]() if node.config.is_demo else watched
+    return [*found, *_unforwarded(node, to_forward, checks), *_unwatched(node, views, watched)]
 
 
 def _of_rule(view: RuleView, others: Mapping[str, bool] = {}) -> Iterator[WarningView]:

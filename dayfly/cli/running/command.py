@@ -3,6 +3,7 @@
 import gc
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import click
@@ -58,12 +59,14 @@ class _CommonOptionsFirst(click.Command):
     "--parent-pipe", type=int, hidden=True, help="Stop the node when this file descriptor is closed."
 )
 @click.option("--service", "as_service", is_flag=True, hidden=True, help="Use the defaults of a service.")
+@click.option("--demo", "is_demo", is_flag=True, hidden=True, help="Run as a node of `dayfly demo`.")
 def up(
     flags: dict[str, Sequence[str]],
     file: Path | None,
     print_config: bool,
     parent_pipe: int | None,
     as_service: bool,
+    is_demo: bool,
 ) -> None:
     """Start a node. It runs until you press Ctrl-C.
 
@@ -81,7 +84,7 @@ def up(
         gathered = service_settings(flags, file)
     else:
         gathered = gather(flags, os.environ, file)
-    config = load(gathered)
+    config = replace(load(gathered), is_demo=is_demo)
     if file is None and (skipped := skipped_folder()):
         tell(f"warning: this user cannot open {skipped}, so no settings are read from there")
     if read_setting(gathered, "down_after") and not config.down_after_s:

@@ -15,8 +15,11 @@ import pytest
 
 from dayfly.demo.nodes import free_ports
 from dayfly.demo.story import NAMES
+from tests.dayfly.commands import COMMAND
 from tests.dayfly.demos import demo_command, demo_environment, is_alive, running_demo
+from tests.foreign import need
 from tests.processes import free_port, wait_until
+from tests.programs import running
 
 STOP_TIMEOUT_S = 60.0
 
@@ -56,6 +59,19 @@ def test_three_nodes_find_each_other_and_a_record_reaches_the_last() -> None:
         ask(urls[0], "/v1/records", "hello")
         wait_until(lambda: raws(urls[2]) == ["hello"], "the third node lists the record")
         assert demo.wait_for("status", "cedar", records=1)["of"] == 2
+        assert ask(urls[0], "/v1/status")["warnings"] == []
+
+
+@pytest.mark.heavy
+def test_the_printed_lines_post_list_and_add_a_node():
+    need("curl")
+    with running_demo("-n", "1", "--ttl", "1h", "--multicast", "off") as demo:
+        ready = demo.wait_for("ready")
+        post, listing, _ = map(shlex.split, ready["try"])
+        assert json.loads(subprocess.check_output(post))["msg"] == "ok"
+        assert json.loads(subprocess.check_output(listing))["data_list"][0]["raw"] == "hello"
+        with running(*COMMAND, "up", *shlex.split(ready["add"].partition(" up ")[2])) as added:
+            added.wait_for("caught up")
 
 
 @pytest.mark.heavy
@@ -83,6 +99,7 @@ def test_a_node_killed_and_started_by_hand_comes_back_as_itself() -> None:
         try:
             demo.wait_for("up", "birch", count=2)
             demo.wait_for("status", "birch", peers=2, records=3)
+            assert demo.wait_for("caught-up", "birch")["records"] in (2, 3)  # The last notice may be pushed.
             back = demo.wait_for("notice", tags="recovered")["raw"]
             assert set(raws(birch["http"])) == {"missed", "birch is down", back}
             demo.process.send_signal(signal.SIGINT)
@@ -190,7 +207,7 @@ def test_lines_for_people_tell_what_to_try_and_how_to_bring_a_node_back() -> Non
         text = "".join(lines)
         assert demo.wait(STOP_TIMEOUT_S + 5) == 0
     assert "1 node on this machine, records live 60s" in text
-    assert f"demo  |   curl -d hello http://127.0.0.1:{first}/v1/records\n" in text, text
+    assert f"demo  |   curl http://127.0.0.1:{first}/postNewData -d " in text, text
     assert "amber | to kill it: kill -9 " in text
     assert all(line[:8] in ("demo  | ", "amber | ") for line in lines)
 

@@ -1,6 +1,7 @@
 """What `dayfly demo` draws, also in a narrow terminal and when more nodes join."""
 
 import re
+import shlex
 from dataclasses import replace
 from io import StringIO
 
@@ -9,7 +10,7 @@ from rich.console import Console
 from rich.live import Live
 
 from dayfly.demo.display import LiveTable
-from dayfly.demo.story import NodeSnapshot, State
+from dayfly.demo.story import Event, NodeSnapshot, State
 from tests.dayfly.demo.sample_plan import AMBER, BIRCH, PLAN
 
 JUNIPER = replace(AMBER, name="juniper", pid=4_194_304, state=State.BY_HAND, http_port=65_535)
@@ -39,3 +40,18 @@ def test_a_node_that_joined_counts() -> None:
     assert " 2/2 " in drawn(80, joined, BIRCH)
     assert " 1/1 " in drawn(80, joined, BIRCH)
     assert " 0/1 " in drawn(80, replace(AMBER, peers=0, members=1), BIRCH)
+
+
+@pytest.mark.parametrize("count", [3, 5])
+def test_80_by_24_has_commands_that_can_be_pasted_and_the_newest_event(count):
+    further = ("--demo", "--http", "8083", "--cluster", "demo-8080", "--join", "127.0.0.1:18080")
+    plan = replace(PLAN, down_after="10s", further=further)
+    nodes = [AMBER] * count
+    live = Live(console=Console(width=80, height=24, file=StringIO()))
+    LiveTable(plan, live, keys=True).show(nodes, [Event("amber", "up", f"event {n}") for n in range(9)])
+    live.console.print(live.renderable)
+    shown = live.console.file.getvalue()
+    assert shown.splitlines()[23:] == ["amber event 8"]
+    pasted = shown.split("\n\n")[1].replace("\\\n", "").splitlines()
+    commands = [shlex.split(line) for line in pasted if not line.startswith("#")]
+    assert commands == [*plan.examples(nodes), plan.adding]
