@@ -17,7 +17,6 @@ from structlog.testing import capture_logs
 
 from cluster.keys.certificate import ENTROPY_BYTES, Authority
 from cluster.links.encryption import make_context
-from cluster.links.handshake import HANDSHAKE_TIMEOUT_S
 from cluster.protocol.codec import encode
 from cluster.protocol.messages import Bye
 from node.node import Node
@@ -249,13 +248,14 @@ async def test_a_recorded_handshake_cannot_be_used_again() -> None:
         await stream.aclose()
 
 
-async def test_an_encrypted_node_closes_silent_connections() -> None:
+async def test_an_encrypted_node_closes_silent_connections(monkeypatch) -> None:
     """The time limit of the handshake includes TLS."""
+    monkeypatch.setattr("cluster.links.handshake.HANDSHAKE_TIMEOUT_S", 0.5)
     async with running(config(("key", KEY.line))) as node:
         silent = await ScriptedPeer.connect(node)
         begun = await ScriptedPeer.connect(node)
         await begun.stream.send_all(b"\x16\x03\x01\x02\x00")
-        with trio.fail_after(HANDSHAKE_TIMEOUT_S + 30):
+        with trio.fail_after(30):
             assert await silent.receive() is None
             assert await begun.receive() is None
 

@@ -4,7 +4,18 @@ import pytest
 
 from cluster.links.outbox import CONTROL_BYTES_MAX, LOOKUP_RECORDS, PUSH_BYTES_MAX, REQUESTS_MAX, Outbox
 from cluster.protocol.codec import FrameReader, encode, encode_push
-from cluster.protocol.messages import Gone, IHave, Message, Page, Ping, Push
+from cluster.protocol.messages import (
+    PAGES_AHEAD_MAX,
+    TOKENS_FEATURE,
+    Gone,
+    IHave,
+    Message,
+    Page,
+    Ping,
+    Push,
+    Reconciled,
+)
+from cluster.protocol.table_messages import TokenEntries
 from tests.cluster.links.fakes import FakeReplica, record
 
 
@@ -176,3 +187,58 @@ def test_expired_records_do_not_delay_a_page() -> None:
     outbox.serve_page(b"")
 
     assert [type(message) for message in drain(outbox)] == [Gone, Page]
+
+
+def numbers(messages) -> list[int]:
+    return [int(r.id) for m in messages if isinstance(m, Push | Page) for r in m.records]
+
+
+def test_urgent_pushes_pass_a_full_queue_in_order_but_no_revocation() -> None:
+    outbox = Outbox(FakeReplica([]))
+    bulk = encode_push([record(0, 1_000)])
+    while outbox.push(bulk):
+        pass
+    for number in (1, 2):
+        assert outbox.push(encode_push([record(number, 1_000)]), overtakes=True)
+    outbox.serve_entries(TOKENS_FEATURE, [])
+    outbox.send(PING)
+    sent = drain(outbox)
+
+    assert [type(m) for m in sent[:2]] == [Ping, TokenEntries]
+    assert numbers(sent)[:3] == [1, 2, 0]
+    assert outbox.queued_bytes == 0
+
+
+def test_a_flood_of_urgent_pushes_is_bounded_and_starves_nothing() -> None:
+    outbox = Outbox(FakeReplica([record(2)]))
+    outbox.push(encode_push([record(1, 60_000)]))
+    outbox.serve_page(b"")
+    urgent = encode_push([record(0, 60_000)])
+
+    assert not all(outbox.push(urgent, overtakes=True) for _ in range(100))
+    assert numbers(drain(outbox))[:4] == [0, 1, 0, 2]
+
+
+def test_pages_go_ahead_of_the_requests_once_each() -> None:
+    records = [record(n) for n in range(5)]
+    outbox = Outbox(FakeReplica(records), page_bytes=1)
+    sent = []
+    for after in [b"", *(r.key for r in records[:-1])]:
+        outbox.serve_page(after, ahead=2)
+        sent.append(numbers(drain(outbox)))
+
+    assert sent == [[0, 1, 2], [3], [4], [], []]
+
+
+def test_pages_ahead_are_bounded_and_end_with_the_copy() -> None:
+    records = [record(n) for n in range(50)]
+    outbox = Outbox(FakeReplica(records), page_bytes=1)
+    outbox.serve_page(b"", ahead=1_000)
+    assert len(drain(outbox)) == 1 + PAGES_AHEAD_MAX
+
+    outbox.serve_page(records[0].key, ahead=1_000)
+    outbox.send(Reconciled(0, 1, b"a"))
+    assert numbers(drain(outbox)) == []
+
+    outbox.serve_page(records[1].key)
+    assert numbers(drain(outbox)) == [2]
