@@ -6,6 +6,7 @@ Invariants:
 2. A message is acknowledged only when a node has stored it, it was reported as skipped, or it is not for this
    cluster: its topic matches no filter, or a bridge with the same consumer has published it.
 3. A repeat in either direction has the same id as the first copy.
+4. Only the first consumer of a running bridge begins with the next message.
 
 nats-py needs asyncio, so its loop runs in a thread. The bridge reads JetStream's replies itself, because
 nats-py's `publish_async` never resolves a refused publish, and its `fetch` has no limit in bytes.
@@ -18,6 +19,7 @@ import shlex
 import threading
 import time
 from collections.abc import Callable, Coroutine, Sequence
+from datetime import datetime, timedelta
 from itertools import count
 from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import unquote
@@ -35,6 +37,7 @@ from dayfly.bridges.nats_unreadable import give_up_unreadable
 from dayfly.bridges.rules import BridgeRules, Filters, Incoming, properties_of
 from dayfly.bridges.sink import BridgeError
 from dayfly.bridges.source import Report
+from dayfly.bridges.waiting import WaitingRecords
 from node.client import Client, ReceivedRecord
 from validator import RAW_BYTES_MAX
 
@@ -47,8 +50,11 @@ ACK_WAIT_S: Final = 10
 
 _PULL_S: Final = 2
 _PAUSE_S: Final = 1
-# The wait for an acknowledgement allows for an uplink that is this slow.
+# On an uplink that is at least this fast, the first copy of a record is acknowledged in time.
 _BYTES_PER_S_MIN: Final = 50_000
+
+# NATS stores times in nanoseconds, and nats-py rounds them to this.
+_ROUNDING: Final = timedelta(microseconds=1)
 
 _ORIGIN: Final = "dayfly-bridge"
 
@@ -83,6 +89,19 @@ class _Ack(msgspec.Struct):
     error: _Refusal | None = None
 
 
+class _StreamState(msgspec.Struct):
+    last_ts: datetime
+
+
+class _StreamInfo(msgspec.Struct):
+    state: _StreamState | None = None
+
+
+class _Outgoing(NamedTuple):
+    record: ReceivedRecord
+    subject: str
+
+
 _ACK: Final = msgspec.json.Decoder(_Ack)
 
 
@@ -93,13 +112,15 @@ class NatsBridge:
         consumer: Consumer,
         topics: Sequence[str],
         rules: BridgeRules,
+        waiting_records: WaitingRecords,
         wall_ms: Callable[[], int],
         report: Report,
     ) -> None:
         self._hosts = ",".join(servers.hosts)
         self._consumer = consumer
         self._filters = Filters(topics)
-        self._subjects = nats_names.subjects_for(topics)
+        self._topics = topics
+        self._waiting_records = waiting_records
         self._rules = rules
         self._wall_ms = wall_ms
         self._report = report
@@ -108,9 +129,12 @@ class NatsBridge:
         self._problems: dict[Connection, str] = {}
         self._skipped = count(1)
         self._refused_tries = 0
+        self._is_retry = False
         self._receives = False
         self._stream = ""  # It is empty while the consumer has to be looked up.
         self._awaited = 0  # The open pull may still bring so many messages.
+        self._resume_at: datetime | None = None  # If the consumer vanishes, the next begins at this time.
+        self._ack_denial = ""  # It says why the server has not taken the last acknowledgements.
         self._read_error = ""  # It says why nats-py has stopped reading the incoming connection.
         self._given_up: set[tuple[int, str]] = set()  # The last `_pass_unreadable` has found these.
         self._loop = asyncio.new_event_loop()
@@ -124,7 +148,7 @@ class NatsBridge:
         try:
             if sends:
                 self._run(self._out.open())
-                self._run(self._out.find_stream(self._subjects, takes_all=True))
+                self._run(self._out.find_stream(self._topics, takes_all=True))
             connection = self._in
             if receives:
                 self._run(self._join_consumer())
@@ -135,31 +159,57 @@ class NatsBridge:
 
     async def send(self, records: Sequence[ReceivedRecord]) -> list[bool]:
         """Try once to publish the records that belong to the bridge. Return for each whether it is done."""
-        return await trio.to_thread.run_sync(lambda: self._run(self._send(records)), abandon_on_cancel=True)
+        return await trio.to_thread.run_sync(self._send, records, abandon_on_cancel=True)
 
-    async def _send(self, records: Sequence[ReceivedRecord]) -> list[bool]:
-        keys = [nats_names.message_id(record.id, record.raw.encode()) for record in records]
-        waiting = dict(zip(keys, records, strict=True))
+    def _send(self, records: Sequence[ReceivedRecord]) -> list[bool]:
+        keys = [_key_of(record) for record in records]
+        waiting = {
+            key: _Outgoing(record, subject)
+            for key, record in zip(keys, records, strict=True)
+            if (subject := self._subject_for(record))
+        }
         try:
-            await self._out.open()
-            for key, record in list(waiting.items()):
-                if not await self._publish(key, record):
-                    del waiting[key]
-            if waiting:
-                await self._await_acks(waiting)
-                if not waiting:
-                    self._announce(self._out, "")
+            try:
+                if not self._out.client.is_connected:
+                    self._run(self._out.open())
+            finally:  # Connecting can take long, so this comes after it.
+                self._skip_gone(records, waiting)
+            self._run(self._publish_all(waiting))
         except TROUBLE as error:
-            self._announce(self._out, self._out.explain(error))
+            subjects = [each.subject for each in waiting.values()]
+            self._announce(self._out, self._run(self._out.recover(error, subjects)))
+        self._is_retry = bool(waiting)
         return [key not in waiting for key in keys]
 
-    async def _publish(self, key: str, record: ReceivedRecord) -> bool:
-        """Publish a record under this message id. Return False if it is not to be carried."""
+    def _subject_for(self, record: ReceivedRecord) -> str:
+        """Return a record's subject, or "" if it is not to be carried."""
         try:
             topic = self._rules.outgoing_topic(record, self._filters)
-            if not topic:
-                return False
-            headers = {"Nats-Msg-Id": key}
+        except ValueError as error:
+            self._skip(record.id, str(error))
+            return ""
+        return nats_names.subject_of(topic) if topic else ""
+
+    def _skip_gone(self, batch: Sequence[ReceivedRecord], waiting: dict[str, _Outgoing]) -> None:
+        wanted = [each.record for each in waiting.values()]
+        for record, why in self._waiting_records.gone(batch, wanted, is_retry=self._is_retry):
+            del waiting[_key_of(record)]
+            self._skip(record.id, why)
+
+    async def _publish_all(self, waiting: dict[str, _Outgoing]) -> None:
+        """Publish these records, and remove those that are done."""
+        for key, (record, subject) in list(waiting.items()):
+            if not await self._publish(key, record, subject):
+                del waiting[key]
+        if waiting:
+            await self._await_acks(waiting)
+            if not waiting:
+                self._announce(self._out, "")
+
+    async def _publish(self, key: str, record: ReceivedRecord, subject: str) -> bool:
+        """Publish a record under this message id. Return False if it is skipped."""
+        headers = {"Nats-Msg-Id": key}
+        try:
             headers |= {name: nats_names.header_value(text) for name, text in properties_of(record)}
         except ValueError as error:
             self._skip(record.id, str(error))
@@ -172,14 +222,12 @@ class NatsBridge:
         if len(lines.encode()) + record.size > client.max_payload:
             self._skip(record.id, f"it is larger than the server's max_payload of {client.max_payload} bytes")
             return False
-        await client.publish(
-            nats_names.subject_of(topic), record.raw.encode(), f"{self._out.inbox}.{key}", headers
-        )
+        await client.publish(subject, record.raw.encode(), f"{self._out.inbox}.{key}", headers)
         return True
 
-    async def _await_acks(self, waiting: dict[str, ReceivedRecord]) -> None:
+    async def _await_acks(self, waiting: dict[str, _Outgoing]) -> None:
         """Remove from `waiting` what the stream has stored or can never store. Raise at other refusals."""
-        timeout_s = ANSWER_S + max(record.size for record in waiting.values()) / _BYTES_PER_S_MIN
+        timeout_s = ANSWER_S + max(record.size for record, _ in waiting.values()) / _BYTES_PER_S_MIN
         refusals: dict[str, _Refusal] = {}
         while len(refusals) < len(waiting):
             for reply in await self._out.next_replies(timeout_s):
@@ -197,10 +245,11 @@ class NatsBridge:
             refusals = {key: each for key, each in refusals.items() if each.err_code != _IN_PROCESS}
         if not refusals:
             return
-        stream = await self._out.find_stream(self._subjects, takes_all=True)
+        stream = await self._out.find_stream(self._topics, takes_all=True)
         for key, refusal in refusals.items():
-            if refusal.err_code in _TOO_LARGE or 0 < (stream.max_bytes or 0) < waiting[key].size:
-                self._skip(waiting.pop(key).id, f"it is too large for the stream ({refusal.description})")
+            if refusal.err_code in _TOO_LARGE or 0 < (stream.max_bytes or 0) < waiting[key].record.size:
+                record = waiting.pop(key).record
+                self._skip(record.id, f"it is too large for the stream ({refusal.description})")
         for refusal in (each for key, each in refusals.items() if key in waiting):
             if refusal.err_code in _FULL:
                 fix = (
@@ -218,21 +267,24 @@ class NatsBridge:
             try:
                 messages = self._run(self._acknowledge_and_pull(messages))
             except TROUBLE as error:
-                self._announce(self._in, self._read_error or self._in.explain(error))
+                cause = self._run(self._in.recover(error))
+                self._announce(self._in, self._read_error or cause)
                 messages = []
                 self._stream = ""
                 time.sleep(_PAUSE_S)
                 continue
-            self._announce(self._in, "")
+            self._announce(self._in, self._ack_denial)
             carried = [(message, record) for message in messages if (record := self._record_of(message))]
             batch = [record for _, record in carried]
             for place, why in store(client, self._rules, batch, self._wall_ms, self._report).items():
                 self._skip(_name_of(carried[place][0]), why)
+            if messages:
+                self._resume_at = _time_after(messages[-1])
 
     async def _join_consumer(self) -> None:
         """Find the stream, and create the consumer unless another bridge has done so."""
         await self._in.open()
-        stream = await self._in.find_stream(self._subjects, takes_all=False)
+        stream = await self._in.find_stream(self._topics, takes_all=False)
         assert stream.name is not None
         if stream.retention == api.RetentionPolicy.WORK_QUEUE:
             raise BridgeError(
@@ -240,19 +292,16 @@ class NatsBridge:
             )
         jetstream = self._in.client.jetstream(timeout=ANSWER_S)
         name, description = self._consumer
+        last_stored = await self._last_stored(stream.name)
         try:
             info = await jetstream.consumer_info(stream.name, name)
         except NotFoundError:
-            info = await jetstream.add_consumer(
-                stream.name,
-                durable_name=name,
-                description=description,
-                deliver_policy=api.DeliverPolicy.NEW,
-                ack_policy=api.AckPolicy.EXPLICIT,
-                ack_wait=ACK_WAIT_S,
-                filter_subjects=self._subjects,  # Servers before 2.10 ignore this, and deliver all subjects.
-            )
-            self._report(f"created the consumer {name}; it begins with the next message of {stream.name}")
+            info = await self._create_consumer(stream.name)
+        if self._resume_at is None:
+            self._resume_at = info.config.opt_start_time or info.created
+            # A consumer may be months old, and what it has delivered must not come back.
+            if last_stored is not None and not info.num_pending and not info.num_ack_pending:
+                self._resume_at = max(self._resume_at, last_stored + _ROUNDING)
         if info.config.description != description:
             self._report(
                 f"warning: the consumer {name} was made for other topics or another cluster key. Bridges "
@@ -260,6 +309,33 @@ class NatsBridge:
             )
         self._stream = stream.name
         self._awaited = 0
+
+    async def _last_stored(self, stream: str) -> datetime | None:
+        """Return the time of the stream's last message, which nats-py's `stream_info` leaves out."""
+        reply = await self._in.client.request(f"$JS.API.STREAM.INFO.{stream}", timeout=ANSWER_S)
+        state = msgspec.json.decode(reply.data, type=_StreamInfo).state
+        return None if state is None else state.last_ts
+
+    async def _create_consumer(self, stream: str) -> api.ConsumerInfo:
+        if self._resume_at is None:
+            policy = api.DeliverPolicy.NEW
+            start = f"the next message of {stream}"
+        else:
+            policy = api.DeliverPolicy.BY_START_TIME
+            start = f"what {stream} has stored since {self._resume_at.astimezone():%Y-%m-%d %H:%M:%S}"
+        info = await self._in.client.jetstream(timeout=ANSWER_S).add_consumer(
+            stream,
+            durable_name=self._consumer.name,
+            description=self._consumer.description,
+            deliver_policy=policy,
+            opt_start_time=self._resume_at,
+            ack_policy=api.AckPolicy.EXPLICIT,
+            ack_wait=ACK_WAIT_S,
+            # Servers before 2.10 ignore this, and deliver all subjects.
+            filter_subjects=nats_names.subjects_for(self._topics),
+        )
+        self._report(f"created the consumer {self._consumer.name}; it begins with {start}")
+        return info
 
     async def _acknowledge_and_pull(self, done: list[Msg]) -> list[Msg]:
         """Acknowledge these messages, and return the next ones, if any arrive soon."""
@@ -270,6 +346,9 @@ class NatsBridge:
         client = self._in.client
         for message in done:
             await client.publish(message.reply)  # `message.ack` would use a connection that may have ended.
+        if done and self._ack_denial:
+            await self._in.ping()  # Another denial would come before the pong.
+            self._ack_denial = self._in.take_denial()
         if self._awaited <= 0:
             self._awaited = PULL_MAX
             pull = {
@@ -280,6 +359,7 @@ class NatsBridge:
             subject = f"$JS.API.CONSUMER.MSG.NEXT.{self._stream}.{self._consumer.name}"
             await client.publish(subject, msgspec.json.encode(pull), f"{self._in.inbox}.pull")
         replies = await self._in.next_replies(_PULL_S + ANSWER_S)
+        self._ack_denial = self._in.take_denial() or self._ack_denial
         messages = [reply for reply in replies if reply.reply]
         self._awaited -= len(messages)
         for status in (reply.headers or {} for reply in replies if not reply.reply):
@@ -363,6 +443,19 @@ def _ack_in(reply: Msg) -> _Ack | None:
     if ack.stream and not ack.seq and ack.error is None:
         return _Ack(error=_Refusal(_IN_PROCESS, "it holds their ids until its duplicate window has passed"))
     return ack if ack.stream or ack.error else None
+
+
+def _key_of(record: ReceivedRecord) -> str:
+    return nats_names.message_id(record.id, record.raw.encode())
+
+
+def _time_after(message: Msg) -> datetime:
+    """Return the time at which a consumer must begin, to deliver all that follows this message."""
+    stored = message.metadata
+    if stored.num_pending:  # The next message may have the same time.
+        return stored.timestamp - _ROUNDING
+    # This one may remain the last for days, and a repeat would then bring its expired record back.
+    return stored.timestamp + _ROUNDING
 
 
 def _name_of(message: Msg) -> str:

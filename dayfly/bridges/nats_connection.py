@@ -4,10 +4,11 @@ import asyncio
 import re
 import shlex
 import ssl
+import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from nats import errors
 from nats.aio.client import Client
@@ -15,7 +16,15 @@ from nats.aio.msg import Msg
 from nats.js.api import StreamConfig
 from nats.js.errors import APIError, NotFoundError
 
-from dayfly.bridges.nats_names import covers
+from dayfly.bridges.nats_creds import Creds
+from dayfly.bridges.nats_names import (
+    covers,
+    has_wildcard,
+    meant_filter,
+    narrowed,
+    subjects_for,
+    topic_options,
+)
 from dayfly.bridges.sink import BridgeError
 
 # The time for connecting, and for an answer of JetStream.
@@ -24,16 +33,37 @@ ANSWER_S: Final = 5
 # All that a call of nats-py or of `Connection` raises when the servers are in trouble.
 TROUBLE: Final = (BridgeError, errors.Error, OSError)
 
-LOGIN: Final = "write USER@HOST and --broker-password file:PATH, or only --broker-password for a token"
+LOGIN: Final = (
+    "write USER@HOST and --broker-password file:PATH, or only --broker-password file:PATH for a token or a "
+    ".creds file"
+)
+
+# The wait for a pong, after none, one and two recent pings that got none. A slow link looks like a frozen
+# server, but does so on each new connection. The last wait lets 2 MiB pass at 64 kbit/s.
+_PONG_S: Final = (ANSWER_S, 30, 300)
+_RECENT_S: Final = 900
+
+# The subjects of NATS itself that the bridge uses. docs/reference/nats.md lists them too.
+_RIGHTS: Final = (
+    "_INBOX.>",
+    "$JS.ACK.>",
+    "$JS.API.STREAM.NAMES",
+    "$JS.API.STREAM.INFO.{stream}",
+    "$JS.API.STREAM.MSG.GET.{stream}",
+    "$JS.API.CONSUMER.INFO.{stream}.*",
+    "$JS.API.CONSUMER.DURABLE.CREATE.{stream}.*",
+    "$JS.API.CONSUMER.MSG.NEXT.{stream}.*",
+)
+_DENIAL: Final = re.compile(r'permissions violation for (publish|subscription) to "(\S+)"')
 
 
 class Servers(NamedTuple):
-    """The servers of one NATS cluster, each as HOST:PORT. Without a `user`, the `password` is a token."""
+    """The servers of one NATS cluster, each as HOST:PORT. Without a `user`, a text as `secret` is a token."""
 
     hosts: Sequence[str]
     tls: ssl.SSLContext | None
     user: str
-    password: str
+    secret: str | Creds
 
 
 class Connection:
@@ -50,6 +80,8 @@ class Connection:
         self._servers = servers
         self._hosts = deque(servers.hosts)
         self._last_error: Exception | None = None
+        self._stream = ""
+        self._missed_pongs_s = deque[float](maxlen=len(_PONG_S) - 1)
 
     async def open(self) -> None:
         """Connect to the next server that answers, unless the connection is still up. Raises BridgeError."""
@@ -71,43 +103,82 @@ class Connection:
         with suppress(*TROUBLE):
             await asyncio.wait_for(self.client.close(), ANSWER_S)
 
+    async def recover(self, error: Exception, published: Iterable[str] = ()) -> str:
+        """Leave a server that has not answered, and return `explain` of the error."""
+        cause = self.explain(error, published)
+        if isinstance(error, TimeoutError):
+            await self.close()
+        return cause
+
     async def next_replies(self, timeout_s: float) -> list[Msg]:
-        """Wait for a reply, and return all that have arrived. Raises TimeoutError."""
-        async with asyncio.timeout(timeout_s):
-            first = await self.replies.get()
+        """Wait for a reply, longer on a slow link, and return all that have arrived. Raises `TROUBLE`."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                first = await self.replies.get()
+        except TimeoutError:
+            await self.ping()
+            async with asyncio.timeout(1):  # The stream stores a message a moment after the pong.
+                first = await self.replies.get()
         return [first, *(self.replies.get_nowait() for _ in range(self.replies.qsize()))]
 
-    async def find_stream(self, subjects: Sequence[str], *, takes_all: bool) -> StreamConfig:
-        """Return the one stream that has these subjects. With `takes_all`, a part of them is not enough."""
-        jetstream = self.client.jetstream(timeout=ANSWER_S)
-        names = set[str]()
-        for subject in subjects:
-            with suppress(NotFoundError):
-                names.add(await jetstream.find_stream_name_by_subject(subject))
+    async def ping(self) -> None:
+        """Wait for a pong, which comes behind all that is under way in both directions. Raises `TROUBLE`."""
+        missed = sum(time.monotonic() - at_s < _RECENT_S for at_s in self._missed_pongs_s)
+        pong = asyncio.create_task(self.client.flush(_PONG_S[missed]))
+        while not pong.done():
+            if not self.client.is_connected:  # nats-py would go on waiting.
+                pong.cancel()
+                raise errors.ConnectionClosedError
+            await asyncio.wait([pong], timeout=1)
+        if isinstance(pong.exception(), TimeoutError):
+            self._missed_pongs_s.append(time.monotonic())
+        await pong
+
+    def take_denial(self) -> str:
+        """Return the explanation of a missing right that the server has reported meanwhile, or ""."""
+        if self._last_error is not None and _DENIAL.search(str(self._last_error)):
+            return self.explain(self._last_error)
+        return ""
+
+    async def find_stream(self, topics: Sequence[str], *, takes_all: bool) -> StreamConfig:
+        """Return the one stream for these topic filters. With `takes_all`, a part of them is not enough."""
+        subjects = subjects_for(topics)
+        names = await self._streams_for(subjects)
         if not names:
+            found = f"no stream takes {', '.join(subjects)}"
+            meant = [meant_filter(topic) for topic in topics]
+            if meant != list(topics) and (
+                any(map(has_wildcard, topics)) or await self._streams_for(subjects_for(meant))
+            ):
+                raise BridgeError(f"{found}; write {topic_options(meant)}")
             name = re.sub("[^A-Z0-9]", "_", subjects[0].partition(".")[0].upper())
             replicas = " --replicas 3" if len(self._hosts) >= 3 else ""
             command = f"nats stream add {name} {_option(subjects)} --discard new{replicas} --defaults"
-            raise BridgeError(f"no stream takes {', '.join(subjects)}; create one with:\n{command}")
+            raise BridgeError(f"{found}; create one with:\n{command}")
         if len(names) > 1:
             raise BridgeError(
                 f"the topics are in the streams {', '.join(sorted(names))}; run a bridge for each"
             )
-        stream = (await jetstream.stream_info(names.pop())).config
+        self._stream = names.pop()
+        stream = (await self.client.jetstream(timeout=ANSWER_S).stream_info(self._stream)).config
         held = stream.subjects or []
         missing = [subject for subject in subjects if not any(covers(each, subject) for each in held)]
         if takes_all and missing:
             kept = [each for each in held if not any(covers(subject, each) for subject in missing)]
+            fix = topic_options(narrowed(topics, held))
             raise BridgeError(
-                f"the stream {stream.name} does not take {', '.join(missing)}; narrow --topic, or type:\n"
+                f"the stream {stream.name} does not take {', '.join(missing)}; write {fix}, or type:\n"
                 f"nats stream edit {shlex.quote(stream.name or '')} {_option([*kept, *missing])}"
             )
         if takes_all and stream.no_ack:
             raise BridgeError(f"the stream {stream.name} acknowledges nothing; turn off its no_ack")
         return stream
 
-    def explain(self, error: Exception) -> str:
-        """Return the cause of an error in `TROUBLE`, and the fix if there is one."""
+    def explain(self, error: Exception, published: Iterable[str] = ()) -> str:
+        """Return the cause of an error in `TROUBLE`, and the fix if there is one.
+
+        `published` has the subjects of the records that have got no answer.
+        """
         if isinstance(error, TimeoutError | errors.NoServersError):  # Only the callback gets their cause.
             error = self._last_error or error
         self._last_error = None
@@ -130,24 +201,48 @@ class Connection:
             case TimeoutError():
                 return "it does not answer"
         if "authorization violation" in text.lower():
+            if isinstance(self._servers.secret, Creds):
+                return "it has refused the .creds file; check that it is for this server, and still valid"
             return f"it has refused the login; {LOGIN}"
-        if "permissions violation" in text:
-            return f"{text}; allow that subject for the bridge's user"
+        if denial := _DENIAL.search(text):
+            verb = "publish" if denial[1] == "publish" else "subscribe"
+            subject = self._spelling_of(denial[2], published)
+            return f"the bridge's user may not {verb} to {subject}; allow that in NATS"
         return text
 
+    def _spelling_of(self, denied: str, published: Iterable[str]) -> str:
+        """Return the right for a denied subject, which the server has quoted and nats-py has lowered."""
+        denied = re.sub(r'\\(["\\])', r"\1", denied)
+        for right in [*published, *(each.format(stream=self._stream) for each in _RIGHTS)]:
+            if covers(right.lower(), denied):
+                return right
+        return f"{denied} (shown in lower case)"
+
+    async def _streams_for(self, subjects: Sequence[str]) -> set[str]:
+        jetstream = self.client.jetstream(timeout=ANSWER_S)
+        names = set[str]()
+        for subject in subjects:
+            with suppress(NotFoundError):
+                names.add(await jetstream.find_stream_name_by_subject(subject))
+        return names
+
     async def _connect(self, host: str) -> None:
-        _, tls, user, password = self._servers
+        _, tls, user, secret = self._servers
+        login: dict[str, Any]
+        if isinstance(secret, Creds):
+            login = {"user_jwt_cb": secret.jwt.encode, "signature_cb": secret.sign}
+        elif user:
+            login = {"user": user, "password": secret}
+        else:
+            login = {"token": secret or None}
         self.client = Client()
         await self.client.connect(
             f"nats://{host}",
             name="dayfly bridge",
             tls=tls,
-            user=user or None,
-            password=password if user else None,
-            token=password if password and not user else None,
+            **login,
             error_cb=self._note_error,
             connect_timeout=ANSWER_S,
-            ping_interval=ANSWER_S,
             skip_subject_validation=True,  # `nats_names` has encoded them.
             allow_reconnect=False,
             max_reconnect_attempts=1,  # This also limits the first connect, and 0 would mean for ever.

@@ -4,6 +4,7 @@ Each level of a topic becomes one token of the subject. Whatever has a meaning i
 """
 
 import re
+import shlex
 from collections.abc import Sequence
 from datetime import datetime
 from functools import lru_cache
@@ -42,6 +43,39 @@ def subjects_for(topic_filters: Sequence[str]) -> list[str]:
             subjects.append(subject.removesuffix(".>"))
         subjects.append(subject)
     return subjects
+
+
+def filter_for(subject: str) -> str:
+    """Return the MQTT filter for a wildcard subject. Unlike `#`, the wildcard `>` needs a token."""
+    return "/".join({"*": "+", ">": "+/#"}.get(token, topic_in(token)) for token in subject.split("."))
+
+
+def meant_filter(typed: str) -> str:
+    """Translate a filter that looks as if it were written for NATS. Return any other unchanged."""
+    if "." in typed and "/" not in typed:
+        return filter_for(typed)
+    return "/".join(filter_for(level) if has_wildcard(level) else level for level in typed.split("/"))
+
+
+def has_wildcard(typed: str) -> bool:
+    """Return whether a filter has one of NATS's wildcards, which are ordinary characters there."""
+    return any(token in ("*", ">") for token in re.split("[./]", typed))
+
+
+def narrowed(topic_filters: Sequence[str], held: Sequence[str]) -> list[str]:
+    """Return filters for the part of these filters that a stream's subjects take, or else for all of them."""
+    filters: list[str] = []
+    for topic_filter in topic_filters:
+        wanted = subjects_for([topic_filter])
+        if all(any(covers(each, subject) for each in held) for subject in wanted):
+            filters.append(topic_filter)
+        else:
+            filters += [filter_for(each) for each in held if any(covers(subject, each) for subject in wanted)]
+    return filters or [filter_for(each) for each in held]
+
+
+def topic_options(topic_filters: Sequence[str]) -> str:
+    return " ".join(f"--topic {shlex.quote(each)}" for each in topic_filters)
 
 
 def covers(wide: str, narrow: str) -> bool:

@@ -55,7 +55,8 @@ _FILTER = re.compile(r"(([^/+#]*|\+)/)*([^/+#]*|[+#])")
     envvar="DAYFLY_BROKER_PASSWORD",
     default="",
     metavar="SECRET",
-    help="Password of USER, or a token of NATS. file:PATH reads a file.  [DAYFLY_BROKER_PASSWORD]",
+    help="Password of USER, or a token or .creds file of NATS. file:PATH reads a file.  "
+    "[DAYFLY_BROKER_PASSWORD]",
 )
 @click.option("--broker-ca", metavar="FILE", help="For TLS: trust the certificates in this PEM file.")
 @click.option(
@@ -170,8 +171,9 @@ def _connect_mqtt(options: _Options, client: Client) -> _Connected:
 
 def _connect_nats(options: _Options, client: Client) -> _Connected:
     from dayfly.bridges.nats import IN_FLIGHT_MAX, Consumer, NatsBridge
-    from dayfly.bridges.rules import BridgeRules
+    from dayfly.bridges.rules import BridgeRules, feed_prefix
     from dayfly.bridges.sink import BatchSink
+    from dayfly.bridges.waiting import WaitingRecords
 
     _check_for_nats(options)
     servers = _servers(options.url, options.password, options.ca)
@@ -185,7 +187,15 @@ def _connect_nats(options: _Options, client: Client) -> _Connected:
         description=_id_from(node.get("link_keys", {}).get("key", ""), topics),
     )
     rules = BridgeRules(options.name, node["limits"]["ttl_ms"])
-    nats = NatsBridge(servers, consumer, topics, rules, now_ms, tell)
+    nats = NatsBridge(
+        servers=servers,
+        consumer=consumer,
+        topics=topics,
+        rules=rules,
+        waiting_records=WaitingRecords(client, feed_prefix(topics), now_ms),
+        wall_ms=now_ms,
+        report=tell,
+    )
     nats.connect(receives=options.receives, sends=options.sends)
     sink = BatchSink(nats.send, IN_FLIGHT_MAX)
     return _Connected(",".join(servers.hosts), sink, partial(nats.carry_in, client))
@@ -217,7 +227,12 @@ def _check(topics: tuple[str, ...], name: str) -> None:
 
 
 def _check_for_nats(options: _Options) -> None:
+    from dayfly.bridges.nats_names import meant_filter, topic_options
+
     for topic in options.topics:
+        if (meant := meant_filter(topic)) != topic:
+            fix = f"if you mean a subject of NATS, write {topic_options([meant])}"
+            tell(f"warning: --topic {topic!r} is taken literally; {fix}")
         if topic.startswith("$share/"):
             raise BadOption(f"--topic: leave $share/GROUP/ out of {topic!r}; bridges to NATS always share")
         if options.sends and topic.startswith(("#", "+")):
@@ -277,6 +292,7 @@ def _broker(url: str, password: str, ca: str | None, client_id: str) -> "Broker"
 
 def _servers(url: str, password: str, ca: str | None) -> "Servers":
     from dayfly.bridges.nats_connection import LOGIN, Servers
+    from dayfly.bridges.nats_creds import read_secret
 
     # NATS's own tools repeat the scheme before each host.
     addresses = re.sub("(?i)(nats|tls)://", "", url).split(",")
@@ -298,8 +314,11 @@ def _servers(url: str, password: str, ca: str | None) -> "Servers":
     if user and not password:
         raise BadOption(f"to log in, {LOGIN}")
     tls = _tls(ca) if ca is not None or "tls://" in url.lower() else None
-    password = password and secret_option("--broker-password", password, keep_spaces=True)
-    return Servers(hosts, tls, user, password)
+    try:
+        secret = read_secret(password) if password else ""
+    except ValueError as error:
+        raise BadOption(f"--broker-password: {error}") from None
+    return Servers(hosts, tls, user, secret)
 
 
 def _tls(ca: str | None) -> ssl.SSLContext:

@@ -1,12 +1,14 @@
 """The bridge to JetStream, with real NATS servers. `DAYFLY_TEST_LONG=1` carries 50,000 records each way."""
 
 import asyncio
+import json
 import os
+import re
 import signal
 import socket
 import ssl
 from collections import Counter
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 import nats
 import pytest
@@ -14,11 +16,13 @@ import pytest
 from node.client import Client
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
+from tests.dayfly.bridges.nats_operator import CREDS, Key, operator_with
 from tests.dayfly.bridges.nats_servers import STREAM, nats_servers
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.forked import run_forked
 from tests.processes import ROOT, cluster, wait_until
 from tests.programs import running
+from tests.relay import relay_to
 
 pytestmark = pytest.mark.heavy
 
@@ -65,6 +69,12 @@ def wait_for_acks(servers):
         return state["num_pending"] == state["num_ack_pending"] == 0
 
     wait_until(is_done, "the bridges have acknowledged all messages", 200)
+
+
+def stream_up_to(servers, last):
+    """Wait until the stream has this payload, and return all its payloads."""
+    wait_until(lambda: any(each.data == last for each in servers.messages()), f"{last} arrives")
+    return [each.data for each in servers.messages()]
 
 
 def test_two_clusters_share_a_stream_and_names_stay_text(node, servers):
@@ -253,6 +263,172 @@ def test_a_login_over_tls(node, tmp_path, options, login, user):
         node.post("out", "a/1")
         with bridge(node, url, *trust, "--broker-password", "hidden"):
             wait_until(servers.count, "the record arrives")
+
+
+def test_a_creds_file_logs_in(node, tmp_path):
+    user = Key("user")
+    config, jwt = operator_with(user)
+    (tmp_path / "nats.conf").write_text(config)
+    login = {"user_jwt_cb": jwt.encode, "signature_cb": lambda nonce: user.sign(nonce).encode()}
+    creds = tmp_path / "user.creds"
+    creds.touch(0o600)
+    option = "--broker-password", f"file:{creds}"
+    with nats_servers(tmp_path, "-c", tmp_path / "nats.conf", **login) as servers:
+        servers.stream()
+        node.post("out", "a/1")
+        creds.write_text(CREDS.format(jwt=jwt, seed=user.seed), "utf-8-sig", newline="\r\n")
+        with bridge(node, servers.url, *option) as program:
+            program.wait_for("Ctrl-C")
+            servers.publish("a", b"in")
+            wait_until(lambda: servers.count() == len(texts(node)) == 2, "both arrive")
+        assert ".creds file" in refusal(node, servers.url)
+        stranger = CREDS.format(jwt=jwt, seed=Key("user").seed)
+        assert "refused the .creds file" in refusal(node, servers.url, f"--broker-password={stranger}")
+        creds.write_text(CREDS.format(jwt=jwt, seed="SUhidden"))
+        assert "is incomplete" in refusal(node, servers.url, *option)
+
+
+def test_a_subject_as_topic_gets_the_filter_to_type(node, servers):
+    servers.stream(subjects=["orders.>", "other"])
+    command = "bridge", servers.url, "--node", node.url, "--topic"
+    for typed, meant in (
+        ("orders.>", "'orders/+/#'"),
+        ("orders.paid", "orders/paid"),
+        ("missing.*", "missing/+"),
+        ("orders/#", "'orders/+/#'"),
+    ):
+        done = dayfly(*command, typed)
+        assert done.code == 1
+        assert f"write --topic {meant}" in done.err
+        assert "nats stream add" not in done.err
+        assert "--topic other" not in done.err
+    assert "--subjects shop%2Eexample" in dayfly(*command, "shop.example").err
+    with running(*COMMAND, *command, "orders/*") as program:
+        program.wait_for("Ctrl-C")
+        program.wait_for("write --topic orders/+")
+
+
+def test_a_repeated_text_is_carried_and_another_subject_is_not(node, servers):
+    servers.stream(subjects=["a", "a.>", "b.>"])
+    node.post_batch(["open", "closed", "open", "end"], "a/")
+    with bridge(node, servers.url):
+        assert stream_up_to(servers, b"end") == [b"open", b"closed", b"open", b"end"]
+        servers.publish("b.x", b"other")
+        wait_for_acks(servers)
+    assert not list(Client(node.url).list(prefix="b/"))
+
+
+def test_a_text_that_is_retracted_during_an_outage_is_not_sent(node, servers):
+    servers.stream()
+    ((port, server),) = servers.programs.items()
+    client = Client(node.url)
+    with bridge(node, servers.url, "--out") as program:
+        program.wait_for("Ctrl-C")
+        server.process.kill()
+        server.process.wait()
+        node.post("tried", "a/tried")
+        program.wait_for("waiting to carry")
+        node.post("living", "a/living")
+        node.post("queued", "a/queued")
+        # The bridge reads no further ahead than this, so the next record waits in the feed's socket.
+        node.post("x" * 300_000, "a/large")
+        node.post("unread", "a/unread")
+        node.post("end", "a/end")
+        for id in ("a/queued", "a/unread", "a/tried"):
+            client.retract(id)
+        with running(*server.process.args, port=port) as servers.programs[port]:
+            assert [text[:6] for text in stream_up_to(servers, b"end")] == [b"living", b"xxxxxx", b"end"]
+        program.wait_for("a/tried is skipped: it was retracted meanwhile (1 skipped so far)")
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_record_of_which_no_node_knows_is_still_sent(node, servers, restarts):
+    servers.stream(max_msgs=1)
+    node.post_batch(["first", "end"], "a/")
+    with bridge(node, servers.url, "--out") as program:
+        program.wait_for("is full")
+        node.kill()
+        if restarts:
+            node.start().wait_ready()
+            assert not texts(node)
+        servers.stream("UPDATE")
+        assert stream_up_to(servers, b"end") == [b"first", b"end"]
+
+
+@contextmanager
+def with_least_rights(folder, denied):
+    """Provide a server, and the login of a user with the manual's rights except for `denied`."""
+    page = (ROOT / "docs/reference/nats.md").read_text().replace("ORDERS", STREAM)
+    allowed = ["a", "a.>", *re.findall(r"^\| publish to `(\$JS.*?)`", page, re.MULTILINE)]
+    rights = {"publish": {"allow": allowed, "deny": [denied]}, "subscribe": "_INBOX.>"}
+    admin = {"user": "admin", "password": "admin"}
+    users = [admin, {"user": "me", "password": "hidden", "permissions": rights}]
+    (folder / "nats.conf").write_text(json.dumps({"authorization": {"users": users}}, indent=1))
+    with nats_servers(folder, "-c", folder / "nats.conf", **admin) as servers:
+        servers.stream()
+        yield servers, (f"nats://me@{servers.hosts}", "--broker-password", "hidden")
+
+
+def test_a_denied_record_holds_up_no_other_once_it_has_expired(node, tmp_path):
+    with with_least_rights(tmp_path, "a.Admin") as (servers, login), bridge(node, *login) as program:
+        program.wait_for("Ctrl-C")
+        Client(node.url).post("denied", id="a/Admin/1", ttl=10)
+        program.wait_for("may not publish to a.Admin;")
+        node.post("end", "a/eu/1")
+        assert stream_up_to(servers, b"end") == [b"end"]
+        program.wait_for("a/Admin/1 is skipped: it has expired meanwhile (1 skipped so far)")
+        wait_for_acks(servers)
+
+
+def test_a_missing_right_is_named_as_nats_spells_it(node, tmp_path):
+    with with_least_rights(tmp_path, "$JS.API.STREAM.INFO.S") as (_, login):
+        assert "may not publish to $JS.API.STREAM.INFO.S;" in refusal(node, *login)
+
+
+def test_a_denied_acknowledgement_is_reported_until_it_is_allowed(node, tmp_path):
+    with with_least_rights(tmp_path, "$JS.ACK.>") as (servers, login), bridge(node, *login) as program:
+        program.wait_for("Ctrl-C")
+        servers.publish("a", b"1")
+        program.wait_for("may not publish to $JS.ACK.>;")
+        servers.publish("a", b"2")
+        wait_until(lambda: texts(node) == ["1", "2"], "both arrive")
+        assert "again" not in program.log.read_text()
+        config = tmp_path / "nats.conf"
+        config.write_text(re.sub(r'"deny": [^]]*]', '"deny": ["b"]', config.read_text()))
+        ((port, server),) = servers.programs.items()
+        server.process.terminate()
+        server.process.wait()
+        with running(*server.process.args, port=port):
+            program.wait_for("carrying from NATS again")
+
+
+def test_a_large_record_passes_a_slow_uplink(node, servers):
+    servers.stream()
+    node.post("x" * 1_000_000, "a/large")
+    with relay_to(*servers.programs) as relay:
+        relay.bytes_per_s = 56_000
+        with bridge(node, relay.url.replace("http", "nats"), "--out"):
+            wait_until(lambda: relay.passed > 900_000, "the large record is under way")
+            node.post("end", "a/end")
+            assert len(stream_up_to(servers, b"end")) == 2
+        assert relay.passed < 1_100_000
+
+
+@pytest.mark.parametrize("vanishes", [f"CONSUMER.DELETE.{STREAM}.home", f"STREAM.DELETE.{STREAM}"])
+def test_no_message_is_lost_when_the_consumer_vanishes(node, servers, vanishes):
+    servers.stream()
+    servers.publish("a", b"old")
+    with bridge(node, servers.url, "--in", "--client-id", "home") as program:
+        program.wait_for("Ctrl-C")
+        for text in ("1", "2"):
+            program.process.send_signal(signal.SIGSTOP)
+            servers.api(vanishes)
+            servers.stream()
+            servers.publish("a", text.encode())
+            program.process.send_signal(signal.SIGCONT)
+            wait_until(lambda text=text: text in texts(node), "the message arrives")
+        assert texts(node) == ["1", "2"]
+        assert consumer(servers)["delivered"]["consumer_seq"] == 1
 
 
 def publish_all(servers, payloads):

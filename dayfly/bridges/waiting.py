@@ -1,0 +1,82 @@
+"""Find the records that have expired or were retracted while they waited to be sent.
+
+A record waits in the batch that is retried, in the queue behind it, or unread in the feed's socket, where
+its retraction is behind it. So after a delay, a node is asked about every record that was posted before the
+delay's end. While batches follow each other quickly, nothing is asked.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from typing import Final, TypeVar
+
+from node.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
+from node.client.encoding import record_path, with_query
+from node.client.exchange import Repeat, Request
+from node.schema.records import RecordPage
+
+# A longer time between two tries is a delay, as on a slow link or after a suspend.
+_DELAY_MS: Final = 1_000
+# A frozen node holds up a try for this long.
+_ANSWER_S: Final = 5
+
+_T = TypeVar("_T")
+
+
+class WaitingRecords:
+    """Checks the records of a watch on `prefix`. Call `gone` before each try."""
+
+    def __init__(self, client: Client, prefix: str, wall_ms: Callable[[], int]) -> None:
+        self._client = client
+        self._prefix = prefix
+        self._wall_ms = wall_ms
+        self._last_try_ms = wall_ms()
+        self._delay_end_ms = 0
+
+    def gone(
+        self, batch: Sequence[ReceivedRecord], wanted: Collection[ReceivedRecord], *, is_retry: bool
+    ) -> list[tuple[ReceivedRecord, str]]:
+        """Return those of the batch's `wanted` records that must not be sent, each with the reason."""
+        now_ms = self._wall_ms()
+        if is_retry or now_ms - self._last_try_ms > _DELAY_MS:
+            self._delay_end_ms = max(now_ms, *(record.time_stamp for record in batch))
+        waited = [each for each in wanted if each.time_stamp <= self._delay_end_ms]
+        held, retracted = self._ask_about(batch, waited)
+        self._last_try_ms = self._wall_ms()
+        gone: list[tuple[ReceivedRecord, str]] = []
+        for record in waited:
+            if record.id in retracted:
+                gone.append((record, "it was retracted meanwhile"))
+            # If the node still has the record, this machine's clock is ahead.
+            elif record.expires_at <= self._last_try_ms and held.get(record.id) != record.expires_at:
+                gone.append((record, "it has expired meanwhile"))
+        return gone
+
+    def _ask_about(
+        self, batch: Sequence[ReceivedRecord], waited: Sequence[ReceivedRecord]
+    ) -> tuple[dict[str, int], set[str]]:
+        """Return the expiry times of living records by id, and the retracted ids, as far as nodes answer."""
+        held: dict[str, int] = {}
+        retracted: set[str] = set()
+        if len(waited) > 1:
+            # One listing usually shows all but the first record, which saves a request for each.
+            query = {"since": batch[0].cursor, "prefix": self._prefix, "limit": len(batch) - 1}
+            with suppress(NodeRefused, NodeUnreachable):
+                page = self._get(with_query("/v1/records", query), RecordPage)
+                held = {record.id: record.expires_at for record in page.records}
+        for id in [record.id for record in waited if record.id not in held]:
+            try:
+                held[id] = self._get(record_path(id), ReceivedRecord).expires_at
+            except NodeUnreachable:
+                break
+            except NodeRefused as refused:
+                if refused.status == 410:
+                    retracted.add(id)
+                elif refused.status >= 500:
+                    break
+        return held, retracted
+
+    def _get(self, path: str, kind: type[_T]) -> _T:
+        headers = {"accept": "application/json", "prefer": "caught-up"}
+        request = Request("GET", path, None, headers, Repeat.ANY_TIME)
+        with self._client.transport.ask(self._client.addresses, request, _ANSWER_S) as response:
+            return response.decode(kind)
