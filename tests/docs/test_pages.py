@@ -270,7 +270,7 @@ def test_integrations(tmp_path):
 
             with nas.in_background(page.take("dayfly bridge")):
                 wait_until(has_the_message, "the bridge has carried a message")
-            for recipe in ("nats://", "mosquitto_sub", "TCP-LISTEN", "SLACK_URL", "ntfy.example", "DELAY"):
-                page.take(recipe)
+            page.take("nats://")
+        with following("docs/reference/integrations.md", nas, {}) as page:
             page.run("hook.secret")
             assert (nas.home / "hook.secret").read_text().startswith("whsec_")
