@@ -10,7 +10,7 @@ python=$root/.venv/bin/python
 
 # Print the name of the first Python that is new enough. If the user has set $PYTHON, try only that one.
 find_python() {
-    [ -n "${PYTHON:-}" ] && set -- "$PYTHON" || set -- python3 python3.14 python3.13 python3.12 python3.11
+    [ -n "${PYTHON:-}" ] && set -- "$PYTHON" || set -- python3 python3.15 python3.14 python3.13 python3.12 python3.11
     seen=
     for candidate in "$@"; do
         version=$("$candidate" -c 'import sys; print("%d.%d.%d" % sys.version_info[:3])' 2>/dev/null) || continue
