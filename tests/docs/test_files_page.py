@@ -43,4 +43,5 @@ def test_files(tmp_path):
                 wait_until(lambda: nas.type(f"curl -s {nas.url}/readyz || true") == "ready\n", "nas is ready")
                 assert json.loads(page.run("/broadcast"))["status"] == 200
                 assert b"the report" in requests[0][1]
-                assert len(page.run("ttl=10m").splitlines()) == 2
+                with following("docs/reference/files.md", nas) as reference:
+                    assert len(reference.run("ttl=10m").splitlines()) == 2

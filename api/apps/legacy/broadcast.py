@@ -1,4 +1,23 @@
-"""`POST /broadcast`: targets get each file of the form while it arrives, and the node keeps it if it fits."""
+"""`POST /broadcast`: targets get each file of the form while it arrives, and the node keeps it if it fits.
+
+If the file fits, no target slows the upload, and after a broken connection the node sends the file again from
+its disk. A web server gets a request with `Content-Length`. If the client's own request is chunked, the
+server gets a chunked one first.
+
+If it does not fit, the slowest target sets the pace. A target that accepts no bytes for 20 s while others
+wait is dropped; a bucket must take 8 MiB in that time. A target whose connection breaks has failed, unless
+the bytes to send again are still in the buffer of 4 MiB.
+
+- The node knows only the length of the whole form. It keeps a file if all that remains of the form fits, so
+  put small files last.
+- Without a `Content-Length`, the node stores the file until it runs out of room, and then goes on without
+  keeping the file. If a target then needs more than half an hour to catch up, the other targets get so few
+  bytes meanwhile that they may time out.
+- If several large files of one form are kept, a web server gets an aborted request for each file but the
+  last, and then a second request with the whole file. Files can arrive in another order.
+- A signed file must fit on the node, and goes to the targets only when the upload is complete. A node with
+  `--files off`, or without targets, passes nothing through.
+"""
 
 from contextlib import ExitStack, closing
 

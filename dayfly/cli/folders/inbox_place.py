@@ -6,6 +6,17 @@ another folder, the state forgets what that one lacks, so a wrong guess saves a 
 
 A folder is identified by its `mark`: its inode number, with its birth time or the id of its file system. A
 marker file would not do, because the folder must hold nothing but the user's files.
+
+The user must confirm another folder with `--adopt`, except in these cases:
+
+- The folder holds a file that the inbox has saved.
+- The folder was mounted over the path.
+- The folder replaces one that was deleted while the inbox ran.
+- The inbox had to create the folder.
+
+FAT and some network file systems can give a folder a new identity at each mount. There, deleted files may
+come back once, and an emptied folder may need `--adopt`. Two disks that take turns at one mount point are
+told apart only if their file systems have ids of their own, as ext4 has.
 """
 
 import errno

@@ -18,4 +18,20 @@ A folder:
    its own record and blob. `cluster/files/batches.py` fetches them in groups.
 3. The index (`validator/folder_index.py`) comes last, as a hidden file. `folders` derives from it what
    `dayfly get` saves.
+
+Without `--data-dir`, a node deletes a file's bytes when the file's record expires. With a data directory, it
+deletes them when the record leaves the journal, usually seconds later. Until then they count against
+`--files-max`.
+
+So a wrong setting does not delete files at once. If you correct the setting and restart the node in time, the
+files are available again:
+
+- With too small a `--files-max`, they stay until they expire, and are served. New files get no room.
+- With `--files off`, or too small a `--records-max` or `--bytes-max`, they stay until they expire, but are
+  not served.
+- With too short a `--ttl`, or a clock that is ahead, they stay for ten minutes, and beyond that while peers
+  refuse the clock.
+
+If a damaged journal has lost the records of some files, the node keeps their bytes for ten minutes. Each file
+is available again as soon as a peer sends its record.
 """
