@@ -28,7 +28,8 @@ def test_the_page_says_what_the_command_says_and_nothing_fine_without_its_node(o
             assert (told.lines[0]["summary"], told.code) == (page.text_content("#line-words"), code)
 
         page.evaluate("document.hasFocus = () => true")  # otherwise the title also counts records
-        agrees("Nothing is watched yet", 0)
+        says("One node, no peers")
+        page.click("#steps summary")
         expect(page.locator("#steps")).to_contain_text("dayfly invite", use_inner_text=True)
         for name in ("backup", "renew"):
             node.ask("PUT", f"/v1/series/jobs/{name}?in=26h&back=back", "no report")
@@ -54,7 +55,7 @@ def test_an_error_is_named_and_only_a_gateway_without_its_node_counts_as_silence
     with single("--name", "pi") as node:
         tab = open_tab(node, width=1366)
         page, tab.console_counts, answer = tab.page, False, {}
-        expect(page.locator("#line")).to_have_text("Nothing is watched yet")
+        expect(page.locator("#line")).to_have_text("One node, no peers")
         page.route("**/v1/status", lambda route: route.fulfill(**answer) if answer else route.fallback())
         for status, problem, words in (
             (401, {"detail": "log in"}, "the node wants a login (401)"),
@@ -68,7 +69,7 @@ def test_an_error_is_named_and_only_a_gateway_without_its_node_counts_as_silence
             expect(page.locator("#warnings")).to_have_text(f"Warning: {problem['detail']}" if problem else "")
             assert ("does not answer" in page.text_content("#elsewhere")) == (status == 502)
         answer = {}
-        expect(page.locator("#line")).to_have_text("Nothing is watched yet")
+        expect(page.locator("#line")).to_have_text("One node, no peers")
         assert page.text_content("#warnings") == ""
         tab.close()
 

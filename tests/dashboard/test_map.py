@@ -1,7 +1,9 @@
 """The map of nodes: a ring for up to 32 nodes, a grid for more, and a moving dot for each new record."""
 
 import re
+import shlex
 import signal
+import subprocess
 from typing import Any
 
 import msgspec
@@ -12,7 +14,7 @@ from tests.dashboard.conftest import OpenTab, single
 from tests.dashboard.tab import Tab
 from tests.hostile.insider import Insider
 from tests.hub import start_hub
-from tests.processes import Cluster, cluster
+from tests.processes import Cluster, cluster, free_port
 
 pytestmark = pytest.mark.heavy
 
@@ -101,4 +103,35 @@ def test_a_peers_name_gives_no_orders_to_the_page(open_tab: OpenTab) -> None:
             insider.link()
             mark = tab.page.locator("#map .node").nth(1)
             expect(mark).to_have_attribute("aria-label", re.compile(r"^a\\u202eb\u241b: "))
+        tab.close()
+
+
+def test_the_page_opens_on_the_cluster_until_there_is_a_check(open_tab):
+    with cluster() as c:
+        amber, birch = (c.add("--name", n, "--peer", f"127.0.0.1:{free_port()}") for n in ("amber", "birch"))
+        c.wait_linked()
+        tab = open_tab(amber)
+        page = tab.page
+        page.set_viewport_size({"width": 1366, "height": 768})
+        counts = page.locator("#map .count")
+        expect(page.locator("#line")).to_have_text("2 nodes hold the same records")
+        subprocess.run(shlex.split(page.text_content("#step-post-line")), check=True)
+        expect(counts).to_have_text(["1 record", "1 record"])
+        expect(page.locator("#step-list-line")).to_have_text(f"curl -X POST {birch.url}/listAllRecentData")
+
+        tab.post("with a receipt")
+        assert counts.all_text_contents() == ["2 records", "2 records"]
+        for part in ("#map", "#post", "#rows", "#propagation"):
+            expect(page.locator(part)).to_be_in_viewport(ratio=0.99)
+
+        birch.kill()
+        amber.post("missed")
+        expect(page.locator("#line")).not_to_contain_text("the same records")
+        expect(counts).to_have_text(["3 records", "had 2"])
+        birch.start().wait_ready()
+        expect(page.locator("#map-news")).to_contain_text("It had 2 records, and caught up to 3.")
+
+        amber.ask("PUT", "/v1/checks/backup?in=26h", "")
+        expect(page.locator("#line")).to_contain_text("All fine: 1 check")
+        assert page.locator("#checks").bounding_box()["x"] < page.locator("#cluster").bounding_box()["x"]
         tab.close()

@@ -34,6 +34,10 @@ export function showAccess(access) {
   const [node, peers] = accessWords(access);
   [$("access-node").textContent, $("access-peers").textContent, $("access").hidden] = [node, peers, false];
   // An open cluster is a choice. An open node in a closed cluster undoes the protection.
+  $("access-peers").classList.toggle(
+    "warning",
+    access.writing === "protected" || access.reading === "protected",
+  );
   const exposed = access.writing === "protected" && access.open_peers?.length ? peers : "";
   if ($("exposed").textContent !== exposed) $("exposed").textContent = exposed;
 }

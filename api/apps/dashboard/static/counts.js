@@ -60,17 +60,18 @@ export class Counts {
     if (known.isAway) this.#returned(node, known, now);
     const records = now < known.least?.until ? Math.max(node.records, known.least.records) : node.records;
     if (known.records !== null && records > known.records)
-      known.note = { text: `+${count(records - known.records)}`, until: now + GAIN_MS };
+      known.gain = { records: records - known.records, until: now + GAIN_MS };
     known.records = records;
-    return { records, note: now < known.note?.until ? known.note.text : "" };
+    if (now < known.gain?.until) return { records, note: `+${count(known.gain.records)}` };
+    return { records, note: now < known.backUntil ? "caught up" : "" };
   }
 
   #returned({ name, records }, known, now) {
     const until = now + RETURN_MS;
     let text = `${name} is back, and holds the same records.`;
     if (known.records !== null && records > known.records)
-      text = `${name} is back, and has fetched what it missed from its peers. It had ${plural(known.records, "record")}, and now has ${count(records)}.`;
+      text = `${name} is back, and has fetched what it missed from its peers. It had ${plural(known.records, "record")}, and caught up to ${count(records)}.`;
     this.lastNews = { text, until, name };
-    Object.assign(known, { records, isAway: false, least: null, note: { text: "caught up", until } });
+    Object.assign(known, { records, isAway: false, least: null, gain: null, backUntil: until });
   }
 }

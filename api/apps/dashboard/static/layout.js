@@ -12,10 +12,11 @@ export function opensOnCluster({ checks, destinations }) {
 
 export function arrangePanels() {
   const wide = matchMedia("(min-width: 900px)");
+  const wider = matchMedia("(min-width: 1200px)");
   let onCluster = false;
   let hasDown = false;
   const place = () => {
-    const columns = onCluster ? forCluster(wide.matches, hasDown) : forChecks(wide.matches);
+    const columns = onCluster ? forCluster(wide.matches, wider.matches, hasDown) : forChecks(wide.matches);
     const focused = document.activeElement;
     for (const [column, panels] of Object.entries(columns)) fill($(column), panels.map($));
     if (focused instanceof HTMLElement) focused.focus({ preventScroll: true });
@@ -29,15 +30,17 @@ export function arrangePanels() {
     document.body.dataset.opens = onCluster ? "cluster" : "checks";
     place();
   });
-  wide.addEventListener("change", place);
+  for (const query of [wide, wider]) query.addEventListener("change", place);
   if (readsEverything()) document.body.dataset.opens = "unknown";
   place();
 }
 
-function forCluster(isWide, hasDown) {
+function forCluster(isWide, hasThreeColumns, hasDown) {
   const side = ["posting", "propagation", "values", "later", "steps", "files", "videos"];
-  if (isWide && hasDown) return { stage: ["cluster"], watched: ["machines"], side };
-  return { stage: isWide ? ["cluster", "machines"] : ["machines", "cluster"], side };
+  if (!isWide) return { stage: ["machines", "cluster"], side };
+  if (hasDown) return { stage: ["cluster"], watched: ["machines"], side };
+  if (hasThreeColumns) return { stage: ["cluster", "machines"], side };
+  return { stage: ["cluster"], side: [...side, "machines"] };
 }
 
 function forChecks(isWide) {

@@ -91,7 +91,7 @@ export class PostForm {
       this.#show("bad", receipt.detail ?? receipt.title ?? `The node answered ${answer.status}.`);
       return;
     }
-    this.#show(answer.status === 202 ? "partial" : "good", outcome(receipt));
+    this.#show(answer.status === 202 || receipt.reach?.lost ? "partial" : "good", outcome(receipt));
     this.onPosted(receipt);
     if (receipt.result === "stored") {
       $("post-raw").value = "";
