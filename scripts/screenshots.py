@@ -1,4 +1,4 @@
-"""Take the pictures in docs/screenshots: the dashboard of a small cluster on a desktop and a phone.
+"""Take the pictures in docs/screenshots: the dashboards of the demo and of a cluster with checks.
 
   .venv/bin/python scripts/screenshots.py
 
@@ -6,8 +6,11 @@ This needs the development environment and chromium.
 """
 
 import math
+import os
 import secrets
+import shlex
 import shutil
+import signal
 import subprocess
 import sys
 import threading
@@ -23,7 +26,9 @@ sys.path.insert(0, str(ROOT))
 from playwright.sync_api import Browser, Page, ViewportSize, expect, sync_playwright  # noqa: E402
 
 from cluster.keys.cluster_key import ClusterKey  # noqa: E402
+from tests.dayfly.demos import running_demo  # noqa: E402
 from tests.processes import Cluster, NodeProcess, cluster, use_temporary_state_folder  # noqa: E402
+from tests.programs import running  # noqa: E402
 
 FOLDER = ROOT / "docs" / "screenshots"
 NAMES = ("laptop", "nas", "raspberry-pi", "web-server")
@@ -77,7 +82,33 @@ def main() -> None:
             if size == "wide":
                 take(page, "check", "light")
             page.close()
+        take_demo(browser)
         browser.close()
+
+
+def take_demo(browser: Browser) -> None:
+    """Take the demo's page after a restarted node has caught up."""
+    with running_demo("--cluster", "demo-8080", first_port=8080) as demo:
+        demo.wait_ready()
+        page = browser.new_page(viewport=SIZES["wide"], device_scale_factor=SCALE)
+        page.goto(demo.wait_for("up", "amber")["http"])
+        post(page, "greeting", "hello")
+        os.kill(demo.wait_for("up", "birch")["pid"], signal.SIGTERM)
+        arguments = shlex.split(demo.wait_for("down")["command"].partition(" up ")[2])
+        post(page, "builds/41", "the build is green")
+        post(page, "orders/7", '{"item": "lamp", "count": 2}')
+        with running(sys.executable, "-m", "dayfly", "up", *arguments):
+            page.wait_for_selector("#map-news:not(:empty)")
+            post(page, "home/1", "the door is open")
+            page.wait_for_selector("#map .pulses:empty", state="attached")
+            take(page, "cluster", "light")
+
+
+def post(page: Page, id: str, raw: str) -> None:
+    page.fill("#post-id", id)
+    page.fill("#post-raw", raw)
+    page.click("#post-send")
+    page.wait_for_selector("#post-raw:placeholder-shown")
 
 
 def take(page: Page, name: str, theme: Literal["light", "dark"]) -> None:

@@ -84,7 +84,7 @@ RUNS = "if systemctl --user is-active dayfly; then echo yes; fi"
 
 
 def test_the_story_of_the_readme_has_only_lines_of_the_page():
-    (story,) = [block for block in blocks((ROOT / "README.md").read_text(), "sh") if "dayfly init" in block]
+    (story,) = [block for block in blocks((ROOT / "README.md").read_text(), "sh") if "dayfly expect" in block]
     on_the_page = iter("".join(blocks(PAGE, "sh")).splitlines())
     # `in` consumes the iterator, so the order must be the same too.
     assert [line for line in story.splitlines() if line.partition("#")[0].strip() not in on_the_page] == []

@@ -1,6 +1,6 @@
 """The README's examples work as printed.
 
-`test_first_cluster.py` runs its story of three machines. `./scripts/launch` and `./scripts/test` are not
+`test_first_cluster.py` runs its lines for monitoring. `./scripts/launch` and `./scripts/test` are not
 typed here: one has tests of its own, and the other runs this file.
 """
 
@@ -8,6 +8,7 @@ import json
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,6 +17,7 @@ import pytest
 from dayfly.cli.main import cli
 from tests.installed import Installed
 from tests.processes import ROOT, Cluster, cluster, wait_until
+from tests.programs import running
 
 README = (ROOT / "README.md").read_text()
 
@@ -77,8 +79,11 @@ def test_the_commands_work_when_typed_twice(nodes: Cluster, installed: Installed
         process.terminate()
 
 
-def test_the_python_lines_work_when_run_twice(nodes: Cluster, installed: Installed, tmp_path: Path) -> None:
+def test_the_subscriber_prints_what_is_posted_to_another_node(nodes: Cluster) -> None:
+    first, second, third = nodes.nodes
     (code,) = blocks("python")
-    code = code.replace("http://127.0.0.1:8080", nodes.nodes[0].url)
-    for _ in range(2):
-        assert installed.run("python", "-c", code, folder=tmp_path) == "open\n"
+    code = code.replace("http://127.0.0.1:8080", first.url).replace("http://127.0.0.1:8082", third.url)
+    with running(sys.executable, "-u", "-c", code) as subscriber:
+        for id in ("door/1", "door/2"):
+            second.post("open", id)
+            subscriber.wait_for(f"{id} open")
