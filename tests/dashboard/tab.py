@@ -61,6 +61,7 @@ class Tab:
         """Wait until the page is connected and has data about its node."""
         self.page.wait_for_function(
             "() => !['wait', 'lost'].includes(document.getElementById('health').dataset.state)"
+            " && document.body.dataset.opens !== 'unknown'"
         )
 
     def close(self) -> None:
@@ -72,7 +73,7 @@ class Tab:
             self.page.close()
 
     def open_form(self) -> None:
-        """Unfold the form for posting, which wide screens fold."""
+        """Unfold the form for posting, which wide screens fold beside checks."""
         if self.page.is_visible("#post-open[aria-expanded=false]"):
             self.page.click("#post-open")
 

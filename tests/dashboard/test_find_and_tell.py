@@ -56,7 +56,7 @@ def test_alerts_come_by_priority_while_another_tab_is_in_front(browser: Browser)
         page.evaluate(
             "document.hasFocus = () => false"
         )  # Playwright makes every tab believe that it is in front
-        title = f"Nothing is watched yet · {node.get('/v1/node')['name']} · Dayfly"
+        title = f"One node, no peers · {node.get('/v1/node')['name']} · Dayfly"
         _post(node, "first", "max")
         expect(page).to_have_title(f"(1) {title}")
         page.click("#alerts-open")

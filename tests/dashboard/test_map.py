@@ -134,4 +134,7 @@ def test_the_page_opens_on_the_cluster_until_there_is_a_check(open_tab):
         amber.ask("PUT", "/v1/checks/backup?in=26h", "")
         expect(page.locator("#line")).to_contain_text("All fine: 1 check")
         assert page.locator("#checks").bounding_box()["x"] < page.locator("#cluster").bounding_box()["x"]
+        expect(page.locator("#post-raw")).to_be_hidden()
+        page.press("#post-open", "Enter")
+        expect(page.locator("#post-raw")).to_be_focused()
         tab.close()

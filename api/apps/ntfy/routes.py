@@ -228,9 +228,7 @@ def _add_reading(routes: Blueprint, topics: TopicFeeds) -> None:
             return json_answer(PushView({"version": 1}))
         if request.accept_mimetypes.best_match(["text/plain", "text/html"]) == "text/html":
             return Response(b"", 302, {"location": f"/?prefix={topic}/"})
-        if path := core_path_like(topic):
-            raise wrong_path(path)
-        raise _no_route(f"if {topic} is a topic, read /{topic}/json")
+        raise _not_a_page(topic)
 
     @routes.get("/<topic:topic>/auth")
     @needs(Need.READ)
@@ -300,6 +298,12 @@ def _add_value(routes: Blueprint, node: Node, paths: TopicPaths) -> None:
 
 def _params() -> NtfyParams:
     return NtfyParams(merged(request.headers), Query(request.query_string, merged))
+
+
+def _not_a_page(topic: str) -> Problem:
+    if path := core_path_like(topic):
+        return wrong_path(path)
+    return _no_route(f"if {topic} is a topic, read /{topic}/json")
 
 
 def _no_route(advice: str = "/docs lists all routes") -> Problem:
