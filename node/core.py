@@ -46,7 +46,6 @@ from node.settings.signing_keys import read_signature
 from node.version import VERSION
 from storage import (
     READ_BYTES,
-    JournalStore,
     Kind,
     Store,
     StoreLimits,
@@ -121,6 +120,8 @@ class Core(StoreReplica):
         self.store = store
         self._applications: list[Application] = []
         self._has_started = False
+        # The disk must reach this sequence number before the node is ready. It is None during the catch-up.
+        self._ready_at_seq: int | None = None
         self._durability = durability_of(store)
         self._clock = clock
         self._commits = None if self._durability is None else Commits(self._durability.writer)
@@ -134,11 +135,8 @@ class Core(StoreReplica):
             self._cluster_config(keeps_files), self.id, self, self.bus, clock, self.is_disk_behind
         )
         self.tokens = self.cluster.tokens
-        if data_dir is not None:
-            self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
-            self.cluster.registry.use_log(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
-        self.cluster.on_link_up = self._saved_peers.linked.notify
-        self.cluster.on_forget = self._saved_peers.forget
+        self._repairs = None if self._journal is None else Repairs(self._journal, self.bus, self.cluster)
+        self._connect_cluster_to_disk(data_dir)
         self.waiters = Waiters(self.cluster, clock)
         self.clock_watch = ClockWatch(
             clock=clock,
@@ -150,6 +148,13 @@ class Core(StoreReplica):
             on_drop=self._on_dropped,
         )
         self.admission.clock_error = self.clock_watch.error_at
+
+    def _connect_cluster_to_disk(self, data_dir: Path | None) -> None:
+        if data_dir is not None:
+            self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
+            self.cluster.registry.use_log(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
+        self.cluster.on_link_up = self._on_link_up
+        self.cluster.on_forget = self._saved_peers.forget
 
     def add(self, application: _Application) -> _Application:
         """Add an application, and return it. Call this before `run`."""
@@ -165,7 +170,21 @@ class Core(StoreReplica):
     @property
     def ready(self) -> bool:
         """Whether the node listens for clients and has caught up with its peers."""
-        return bool(self.http_urls) and self.cluster.ready
+        return bool(self.http_urls) and self._check_caught_up()
+
+    def _check_caught_up(self) -> bool:
+        """Return whether the peers' records are copied, and no post would wait behind them for the disk.
+
+        A full or failing disk is not waited for. Once the result is True, it stays so.
+        """
+        if not self.cluster.ready or self._journal is None:
+            return self.cluster.ready
+        writer = self._journal.writer
+        if writer.trouble or not writer.has_backlog:
+            self._ready_at_seq = 0
+        elif self._ready_at_seq is None:
+            self._ready_at_seq = self._store.statistics().seq
+        return writer.durable_seq >= self._ready_at_seq
 
     @property
     def rules(self) -> str:
@@ -229,12 +248,15 @@ class Core(StoreReplica):
                 with self.bus.guard.catching(application.part):
                     call_hook(application)
 
+    def _on_link_up(self) -> None:
+        self._saved_peers.linked.notify()
+        if self._repairs is not None:
+            self._repairs.on_link_up(self.wall_ms())
+
     def _on_dropped(self, id: str) -> None:
         self._notify(lambda application: application.on_dropped(id))
 
     async def _sweep(self) -> None:
-        journal = self._store if isinstance(self._store, JournalStore) else None
-        repairs = None if journal is None else Repairs(journal, self.bus, self.cluster.request)
         while True:
             if self._durability is not None and self.clock_watch.is_in_doubt():
                 self._durability.doubt_clock()
@@ -243,11 +265,16 @@ class Core(StoreReplica):
             expired = self.reader.expire(now.wall_ms, SWEEP_RECORDS)
             self.bus.publish(*(RecordExpired(record) for record in expired if not is_hidden(record)))
             self.expired_total += len(expired)
-            if repairs is not None:
-                repairs.step(now)
-            has_evicted = journal is not None and journal.evict() > 0
+            if self._repairs is not None:
+                self._repairs.step(now)
+            has_evicted = False
+            if self._journal is not None:
+                has_evicted = self._journal.evict() > 0
+                if successors := self._journal.take_successors(now.wall_ms):
+                    self.clock_watch.restore(successors)
+            self._check_caught_up()  # or a later burst could be taken for a part of the catch-up
             end_ms = self._store.statistics().next_end_ms
-            is_behind = journal is not None and end_ms is not None and end_ms <= now.wall_ms
+            is_behind = end_ms is not None and end_ms <= now.wall_ms
             if has_evicted or is_behind or len(expired) == SWEEP_RECORDS:
                 await trio.lowlevel.checkpoint()
                 continue
@@ -311,6 +338,8 @@ class Core(StoreReplica):
 
     async def wait_until_saved(self, number: int) -> str:
         """Return "" once the commit is durable, or the reason why it is not."""
+        if self._journal is not None:  # A program's own store defers nothing.
+            self._journal.writer.hurry()
         return "" if self._commits is None else await self._commits.wait_until_saved(number)
 
     async def wait_for_peers(self) -> None:
@@ -331,17 +360,24 @@ class Core(StoreReplica):
             set_aside,
             self.reader.trouble,
             self.damaged_total,
+            self.lacks_damaged,
         )
 
     @property
     def damaged_total(self) -> int:
         """The number of live records that were dropped as damaged since the start."""
-        return self._store.damaged_total if isinstance(self._store, JournalStore) else 0
+        return 0 if self._journal is None else self._journal.damaged_total
 
     @property
     def lacks_damaged(self) -> bool:
-        """Whether live records were dropped as damaged, and no peer has sent them yet."""
-        return isinstance(self._store, JournalStore) and bool(self._store.damaged(self.wall_ms()))
+        """Whether damage has cost live records, or may have, and no peer has made up for them yet."""
+        return self._journal is not None and self._journal.loss.lasts(self.wall_ms())
+
+    async def dismiss_lost_records(self) -> None:
+        """End `lacks_damaged`. Raises OSError if that cannot be saved."""
+        if self._journal is not None:
+            self._journal.loss.dismiss()
+            await trio.to_thread.run_sync(self._journal.loss.save, abandon_on_cancel=True)
 
     def get(self, id: str) -> Record | None:
         """Return the live record with this id, unless it is a tombstone or reserved."""
@@ -414,12 +450,12 @@ class Core(StoreReplica):
         """Return (sequence number, record) pairs after `seq`, in arrival order. Hidden records are None.
 
         `prefix`, `kinds` and `floor_ms` let the store skip records (see `storage.base.Candidates`). It may
-        return others too, so the caller still filters. Fewer than `count_max` pairs mean that none is left.
+        return others too, so the caller still filters. Only an empty list means that none is left.
 
         Args:
             backwards: go back from `seq` instead, newest first.
             tombstones: do not hide tombstones.
-            bytes_max: read one slice (see `StoreReader`). Then only an empty list means that none is left.
+            bytes_max: read one slice (see `StoreReader`).
         """
         prefixes = (prefix,) if prefix and isinstance(prefix, str) else prefix or ()
         arrived = self.reader.candidates(
@@ -501,4 +537,5 @@ class Core(StoreReplica):
             file_rate=c.file_rate,
             public_url=c.public_url,
             access=c.access,
+            compresses=c.compression != "off",
         )

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from storage.abilities import add_with_alarms, has_room_for_alarm, journal_of
 from storage.base import (
     READ_BYTES,
     HolderUnreadable,
@@ -53,8 +54,11 @@ __all__ = [
     "StoreUnreadable",
     "StoreUnusable",
     "Writer",
+    "add_with_alarms",
     "candidates_of",
     "durability_of",
+    "has_room_for_alarm",
+    "journal_of",
     "open_store",
     "read_peers",
     "write_peers",

@@ -2,8 +2,9 @@
 
 dayfly.lock                              locked; holds the owner's pid for error messages
 journal.sqlite, journal.sqlite-wal       the records
-journal-damaged-20261121T120000.sqlite   a damaged journal, set aside at that time (UTC)
+journal-damaged-20261121T120000.sqlite   a damaged journal, set aside at that time (UTC) for one TTL
 journal-restored.sqlite                  its replacement, until it is renamed
+journal-loss.json                        what damage has cost, until it is made up for, expired or dismissed
 files/                                   blobs and uploads (storage/files)
 peers.json                               addresses of peers
 callers                                  exists while the node has peers that it cannot dial
@@ -26,6 +27,7 @@ signature.txt                            the validator that the records have pas
 import contextlib
 import errno
 import os
+import re
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -34,6 +36,7 @@ from storage import system
 LOCK_NAME = "dayfly.lock"
 JOURNAL_NAME = "journal.sqlite"
 RESTORED_NAME = "journal-restored.sqlite"
+JOURNAL_LOSS_NAME = "journal-loss.json"
 PEERS_NAME = "peers.json"
 SIGNATURE_NAME = "signature.txt"
 TOKENS_NAME = "tokens.jsonl"
@@ -49,6 +52,7 @@ PARTIAL_SUFFIX = ".partial"
 # SQLite's write-ahead log.
 LOG_SUFFIX = "-wal"
 
+_SET_ASIDE = re.compile(r"journal-damaged-(\d{8}T\d{6})(-\d+)?\.sqlite(-wal)?")
 
 # For one-line files. Dayfly writes less.
 TEXT_BYTES_MAX = 128
@@ -98,7 +102,7 @@ class DataDir:
         """Check that the directory can be written, remove partial files, and make the journal private."""
         small = PEERS_NAME, SIGNATURE_NAME, NODE_FILE_NAME, TOKENS_NAME, MEMBER_NAME, SPARE_NAME
         registry = REGISTRY_NAME, REGISTRY_LOG_NAME, REGISTRY_LOSS_NAME
-        for name in (JOURNAL_NAME, RESTORED_NAME, *small, *registry):
+        for name in (JOURNAL_NAME, RESTORED_NAME, JOURNAL_LOSS_NAME, *small, *registry):
             remove_partial(partial_of(self.path / name))
         if not os.access(self.path, os.W_OK | os.X_OK):
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(self.path))
@@ -138,7 +142,7 @@ class DataDir:
         os.close(self._lock)
 
     def _aside(self, wall_ms: int) -> Path:
-        time = datetime.fromtimestamp(wall_ms / 1000, UTC).strftime("%Y%m%dT%H%M%S")
+        time = _time_in_name(wall_ms)
         number = 1
         while True:
             mark = time if number == 1 else f"{time}-{number}"
@@ -146,6 +150,19 @@ class DataDir:
             if not aside.exists() and not Path(f"{aside}{LOG_SUFFIX}").exists():
                 return aside
             number += 1
+
+
+def remove_set_aside(folder: Path, before_ms: int) -> None:
+    """Delete the damaged journals that were set aside before this time. They may hold retracted texts."""
+    with contextlib.suppress(OSError):  # The next call tries again.
+        for path in folder.iterdir():
+            found = _SET_ASIDE.fullmatch(path.name)
+            if found and found[1] < _time_in_name(before_ms):
+                path.unlink()
+
+
+def _time_in_name(wall_ms: int) -> str:
+    return datetime.fromtimestamp(wall_ms / 1000, UTC).strftime("%Y%m%dT%H%M%S")
 
 
 def partial_of(path: Path) -> Path:

@@ -16,7 +16,7 @@ class JournalReport:
         expired: expired records that are still in the file.
         left_out: records beyond the store's limits. They stay in the file.
         damage: what was found damaged, or "".
-        damaged_path: where the damaged file was moved.
+        damaged_path: where the damaged file was moved, if it had to be replaced.
         expired_plans: plans that were not loaded. They may be due all the same.
         last_expired: the newest of the expired records, oldest first. Some may never have been forwarded.
     """

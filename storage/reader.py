@@ -23,7 +23,7 @@ class StoreReader:
     @property
     def trouble(self) -> str:
         """Why some records cannot be read, or ""."""
-        return self._journal.rows.trouble if self._journal else ""
+        return self._journal.read_error if self._journal else ""
 
     def page(
         self, after: bytes, wall_ms: int, count_max: int, bytes_max: int | None = READ_BYTES

@@ -25,12 +25,11 @@ from storage import (
     IdTaken,
     Inserted,
     JournalBehind,
-    JournalStore,
-    MemoryStore,
     Store,
     StoreFull,
     StoreUnreadable,
-    durability_of,
+    add_with_alarms,
+    journal_of,
 )
 from validator import (
     ACCEPT,
@@ -94,9 +93,9 @@ class Admission:
         custom: CustomValidators | None = None,
     ) -> None:
         self._store = store
-        journal = durability_of(store)
-        self._from_peer = journal.from_peer if isinstance(journal, JournalStore) else nullcontext
-        self._rows = journal.rows if isinstance(journal, JournalStore) else None
+        journal = journal_of(store)
+        self._from_peer = nullcontext if journal is None else journal.from_peer
+        self._rows = None if journal is None else journal.rows
         self._chain = chain
         self._custom = custom or CustomValidators()
         self._ttl_ms = ttl_ms
@@ -258,9 +257,7 @@ class Admission:
 
     def _add_from_node(self, records: Sequence[Record], wall_ms: int, *, first_stays: bool) -> list[_Answer]:
         """Add records of this node or of a peer. Unlike a client's, they may use the room for alarms."""
-        if isinstance(self._store, MemoryStore):
-            return self._store.add_with_alarms(records, wall_ms, self._hooks.alarm_part, first_stays)
-        return self._store.add_many(records, wall_ms, first_stays)
+        return add_with_alarms(self._store, records, wall_ms, self._hooks.alarm_part, first_stays=first_stays)
 
     def _tell_of_no_room(self, records: Sequence[Record], answers: Sequence[_Answer], wall_ms: int) -> None:
         for record, answer in zip(records, answers, strict=True):

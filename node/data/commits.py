@@ -6,7 +6,7 @@ import trio
 
 from eventbus import Wakeup
 from eventbus.log import Logger
-from storage import JournalWriter, Writer
+from storage import Writer
 from storage.journal.writer import DISK_ANSWER_S_MAX
 
 _log = Logger("dayfly.journal")
@@ -25,8 +25,6 @@ class Commits:
 
     async def wait_until_saved(self, number: int) -> str:
         """Wait for a `Node.commit_number`. Return "" once it is durable, or else why it is not."""
-        if isinstance(self._writer, JournalWriter):  # a program's own writer defers nothing
-            self._writer.hurry()
         with trio.move_on_after(DISK_ANSWER_S_MAX):
             while self._writer.durable_seq < number and not self._writer.trouble:
                 await self._written.wait()

@@ -12,13 +12,13 @@ from node.settings.config import Config
 from node.settings.signing_keys import read_signature
 from storage import (
     READ_BYTES,
+    DataDir,
     JournalReport,
     JournalStore,
     RestoreListener,
     StoreLimits,
     StoreUnreadable,
     StoreUnusable,
-    open_store,
 )
 from storage.data_dir import SIGNATURE_NAME, read_text, replace_file
 from validator import Outcome, SignatureValidator
@@ -47,9 +47,9 @@ async def open_journal(
     limits = StoreLimits(config.records_max, config.bytes_max, config.record_memory)
     progress = RestoreProgress(data_dir, "reading the journal")
     store = await trio.to_thread.run_sync(
-        open_store, config.ttl_ms, limits, data_dir, wall_ms, progress, listener, abandon_on_cancel=True
+        lambda: JournalStore(config.ttl_ms, limits, DataDir(data_dir), wall_ms, progress, listener),
+        abandon_on_cancel=True,
     )
-    assert isinstance(store, JournalStore)  # always, if `open_store` gets a directory
     _log_report(store.report, progress.seconds)
     try:
         # If the node is stopped meanwhile, wait for this thread, which then ends early. The store must not be
@@ -145,7 +145,7 @@ def _log_report(report: JournalReport, seconds: float) -> None:
         _log.error(
             "the journal was damaged; the node restored all readable records, but some may be missing",
             damage=report.damage,
-            set_aside=str(report.damaged_path),
+            set_aside=str(report.damaged_path or ""),
             restored=report.restored,
         )
     if report.left_out:

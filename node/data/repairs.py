@@ -1,9 +1,10 @@
 """Report rows of the journal that are damaged or unreadable, and ask peers for their records."""
 
 import math
-from collections.abc import Callable, Sequence
 
 from cluster.protocol.engine_io import Now
+from cluster.service import ClusterService
+from cluster.sync.reconciliation import STABLE_AGE_MS
 from eventbus import EventBus, RecordLost
 from eventbus.log import Logger
 from storage import JournalStore
@@ -14,17 +15,27 @@ REQUEST_EVERY_S = 2.0
 
 
 class Repairs:
-    """`request` asks a peer for records by digest. They then arrive through admission, like all others."""
+    """The records that peers send arrive through admission, like all others."""
 
-    def __init__(
-        self, store: JournalStore, bus: EventBus, request: Callable[[Sequence[bytes]], None]
-    ) -> None:
+    def __init__(self, store: JournalStore, bus: EventBus, cluster: ClusterService) -> None:
         self._store = store
         self._bus = bus
-        self._request = request
+        self._cluster = cluster
+        self._met: set[bytes] = set()  # the linked peers that `on_link_up` has seen
+        self._damaged_s: float | None = None  # when the node started, or last found a bad row
         self._due_s = -math.inf
         self._logged_total = 0
         self._logged_trouble = ""
+
+    def on_link_up(self, wall_ms: int) -> None:
+        """Note a peer that comes with too few records to have those that were lost."""
+        links = self._cluster.links
+        if self._store.loss.has_unknown(wall_ms):
+            for peer in links.keys() - self._met:
+                if 2 * links[peer].hello.records <= self._store.statistics().records:
+                    self._store.loss.add_new_peer(links[peer].hello.name)
+            self._store.writer.save_loss()
+        self._met = set(links)
 
     def step(self, now: Now) -> None:
         """Call this after each sweep. The store cannot publish losses itself, as listeners read it too."""
@@ -32,13 +43,23 @@ class Repairs:
         if now.s < self._due_s:
             return
         self._due_s = now.s + REQUEST_EVERY_S
+        if self._damaged_s is None or self._store.damaged_total > self._logged_total:
+            self._damaged_s = now.s
+        if self._store.loss.has_unknown(now.wall_ms):
+            # A ping does not compare the newest records.
+            self._note_peers_in_sync(since_s=self._damaged_s + STABLE_AGE_MS / 1000)
         self._log_changes()
         self._store.rows.retry()
         if wanted := self._store.damaged(now.wall_ms) + self._store.rows.wanted():
-            self._request(wanted)
+            self._cluster.request(wanted)
+
+    def _note_peers_in_sync(self, since_s: float) -> None:
+        for peer in self._cluster.engine.membership.peers.values():
+            if peer.synced_s is not None and peer.synced_s > since_s:
+                self._store.loss.on_in_sync(peer.hello.name, self._store.statistics().seq)
 
     def _log_changes(self) -> None:
-        total, trouble = self._store.damaged_total, self._store.rows.trouble
+        total, trouble = self._store.damaged_total, self._store.read_error
         if total > self._logged_total:
             _log.error(
                 "saved records were damaged; the node dropped them and asks its peers; check the disk",

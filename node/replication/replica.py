@@ -8,7 +8,7 @@ from cluster.protocol.messages import WireRecord
 from cluster.protocol.replica import Admitted
 from node.admission import Admission
 from node.replication.capacity import is_store_full
-from storage import JournalStore, Store, StoreReader, StoreUnreadable
+from storage import Store, StoreReader, StoreUnreadable, journal_of
 from validator import Record, key_bound
 from validator.special import is_bulk
 
@@ -18,6 +18,7 @@ class StoreReplica:
 
     def __init__(self, store: Store, admission: Admission, wall_ms: Callable[[], int]) -> None:
         self._store = store
+        self._journal = journal_of(store)
         self.reader = StoreReader(store)
         self.admission = admission
         self.wall_ms = wall_ms
@@ -26,7 +27,7 @@ class StoreReplica:
         return self.admission.admit(records, peer, self.wall_ms())
 
     def is_disk_behind(self) -> bool:
-        return isinstance(self._store, JournalStore) and self._store.writer.is_behind
+        return self._journal is not None and self._journal.writer.is_behind
 
     def lookup(self, digests: Sequence[bytes]) -> list[Record]:
         wall_ms = self.wall_ms()
@@ -51,8 +52,7 @@ class StoreReplica:
             records = self.reader.page(after, self.wall_ms(), count_max, BATCH_BYTES)
         except StoreUnreadable:  # The peer reconciles after the last page, and so learns what it still lacks.
             return [], False
-        may_be_slice = bool(records) and isinstance(self._store, JournalStore)
-        return records, may_be_slice or len(records) == count_max
+        return records, bool(records)  # A short slice is not the end.
 
     def page(self, after: bytes, count_max: int, bytes_max: int | None = None) -> list[Record]:
         return self.reader.page(after, self.wall_ms(), count_max, bytes_max)

@@ -43,10 +43,11 @@ class JournalView:
         restored: how many records were read from it at the start.
         waiting: how many records are not written yet.
         trouble: why the file cannot be written now; empty if it can.
-        set_aside: if the journal was damaged when the node started, the new name of the damaged file.
+        set_aside: if the journal had to be replaced when the node started, the new name of the damaged file.
             Otherwise empty.
-        read_error: why some saved records cannot be read now; empty if no read has failed.
+        read_error: why some saved records cannot be read or deleted now; otherwise empty.
         damaged: how many records were found damaged since the start. Peers may have supplied them again.
+        lacks_records: whether records may be missing because of damage, also from before the start.
     """
 
     path: str
@@ -56,6 +57,7 @@ class JournalView:
     set_aside: str
     read_error: str = ""
     damaged: int = 0
+    lacks_records: bool = False
 
 
 @dataclass(slots=True)

@@ -36,7 +36,7 @@ from storage.journal.places import assign, place_of
 from storage.memory.tables import Entry
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE, MANIFEST_CHARS_MAX
-from validator.record import plain_record
+from validator.record import KEY_BYTES, plain_record
 
 # Version 1 has neither labels nor tombstones.
 SCHEMA_VERSION = 2
@@ -87,6 +87,17 @@ RESERVE_BYTES = 32 * 1024 * 1024
 
 # Vacuum once more than 16 MiB, and more than half of the file, are unused.
 FREE_PAGES_MAX = 2_048
+
+# A quota, or a full network volume, shows as a failed write or sync.
+_NOT_DAMAGE = (
+    sqlite3.SQLITE_BUSY,
+    sqlite3.SQLITE_LOCKED,
+    sqlite3.SQLITE_CANTOPEN,
+    sqlite3.SQLITE_NOMEM,
+    sqlite3.SQLITE_FULL,
+    sqlite3.SQLITE_IOERR_WRITE,
+    sqlite3.SQLITE_IOERR_FSYNC,
+)
 
 
 class JournalDamaged(sqlite3.DatabaseError):
@@ -157,6 +168,14 @@ class JournalFile:
 
         A caller that stops early must close the generator.
         """
+        with contextlib.closing(self.rows(begin, end, newest_first)) as rows:
+            for _, record in rows:
+                yield record
+
+    def rows(
+        self, begin: bytes, end: bytes = b"\xff", newest_first: bool = False
+    ) -> Generator[tuple[object, Record | None]]:
+        """Yield each result of `records` with its row key. After damage, that may be of any type."""
         query = "SELECT * FROM record WHERE key >= ? AND key < ? ORDER BY key"
         if newest_first:
             query += " DESC"
@@ -165,7 +184,16 @@ class JournalFile:
         # the write-ahead log of the new one.
         with contextlib.closing(cursor):
             for row in cursor:
-                yield self._verified(row)
+                yield row[0], self._verified(row)
+
+    def check_order(self, count: int) -> None:
+        """Raise sqlite3.DatabaseError unless so many of the first row keys ascend."""
+        last = b""
+        with contextlib.closing(
+            self._select("SELECT key FROM record ORDER BY key LIMIT ?", (count,))
+        ) as keys:
+            for (key,) in keys:
+                last = checked_key(key, after=last)
 
     def lookup(self, keys: Iterable[bytes]) -> Generator[Record | None]:
         """Yield the record for each row key, or None if its row is damaged.
@@ -249,9 +277,11 @@ class JournalFile:
         `on_removed` gets the keys of the rows once they are gone. Raises sqlite3.Error.
         """
         sizes = self._connection.execute(
-            "SELECT key, length(raw) FROM record WHERE key < ? ORDER BY key LIMIT ?",
+            "SELECT key, ifnull(length(raw), 0) FROM record WHERE key < ? ORDER BY key LIMIT ?",
             (bound, TRANSACTION_RECORDS_MAX),
         ).fetchall()
+        # A key that damage has raised ends that search without an error. Only the key after it shows this.
+        self.check_order(len(sizes) + 2)
         if sizes:
             totals = accumulate(size for _, size in sizes)
             full = (
@@ -264,7 +294,8 @@ class JournalFile:
             on_removed([key for key, _ in sizes if key <= last])
             return True
         if self._pragma("freelist_count") > max(FREE_PAGES_MAX, self._pragma("page_count") // 2):
-            self._connection.execute("PRAGMA incremental_vacuum(256)").fetchall()
+            # With `execute`, Python 3.11 takes only the statement's first step, which frees one page.
+            self._connection.executescript("PRAGMA incremental_vacuum(256)")
             return True
         self.empty_log()
         return False
@@ -288,7 +319,9 @@ class JournalFile:
                 if not is_busy:
                     return
                 if time.monotonic() > end_s:
-                    raise sqlite3.OperationalError("the write-ahead log is still being read")
+                    error = sqlite3.OperationalError("the write-ahead log is still being read")
+                    error.sqlite_errorcode = sqlite3.SQLITE_BUSY
+                    raise error
                 time.sleep(0.001)
         finally:
             connection.execute(f"PRAGMA busy_timeout = {_BUSY_MS}").fetchall()
@@ -415,6 +448,20 @@ def row_key(record: Entry) -> bytes:
     Unlike `Record.key` of a record with its own TTL, this does not depend on `--ttl`.
     """
     return record.time_stamp.to_bytes(8, "big") + record.digest if record.cut_ms else record.key
+
+
+def checked_key(key: object, after: bytes) -> bytes:
+    """Return a row key that follows `after`, or raise JournalDamaged. SQLite does not check their order."""
+    if not isinstance(key, bytes) or len(key) != KEY_BYTES or key <= after:
+        raise JournalDamaged("the saved records are damaged: they are not in the right order")
+    return key
+
+
+def is_damage(error: sqlite3.Error) -> bool:
+    """Return whether the file is at fault, and not a disk that is busy or full."""
+    code: int = getattr(error, "sqlite_errorcode", 0)
+    # The low byte is the primary result code.
+    return code not in _NOT_DAMAGE and code & 0xFF not in _NOT_DAMAGE
 
 
 def _set_version(connection: sqlite3.Connection, version: int) -> None:

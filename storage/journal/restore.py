@@ -1,24 +1,36 @@
 """Load the journal at startup, in the order in which its records arrived.
 
-Each row is checked against the digest in its key. If the file is damaged, the readable records are copied to
-a new journal, the old one is set aside, and peers supply the rest. They are then in order of time.
+Each row is checked against the digest in its key, and a bad row costs only its record. If SQLite's structure,
+the order of the keys or the count of the rows is broken, the readable records are copied to a new journal, in
+order of time, and the old one is set aside. `Loss` notes what is missing, and peers supply it.
 
-Both work in batches, so a journal may be much larger than the memory.
+Loading and copying work in batches, so a journal may be much larger than the memory.
 """
 
 import sqlite3
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing, suppress
-from itertools import pairwise
-from operator import lt
+from itertools import islice, pairwise
+from pathlib import Path
 
 from storage.base import HolderUnreadable, IdTaken, Inserted
-from storage.data_dir import DataDir, StoreUnusable
+from storage.data_dir import LOG_SUFFIX, DataDir, StoreUnusable
 from storage.durability import JournalReport
-from storage.journal.file import Ending, JournalDamaged, JournalFile, batches, create_journal, row_key
+from storage.journal.file import (
+    Ending,
+    JournalDamaged,
+    JournalFile,
+    batches,
+    checked_key,
+    create_journal,
+    is_damage,
+    row_key,
+)
+from storage.journal.loss import Loss
 from storage.journal.named_files import NamedFiles
 from storage.journal.places import ArrivalOrder
 from storage.memory.store import MemoryStore
+from storage.sums import TIME_BYTES
 from validator import Record, key_bound
 from validator.record import KEY_BYTES
 from validator.series import PLAN_PREFIX
@@ -34,15 +46,6 @@ READ_ROWS = 2_000
 # to the damage are lost.
 RESCUE_SLICES = 1_000
 
-# Errors of the environment, which must not trigger a repair.
-NOT_DAMAGE = (
-    sqlite3.SQLITE_BUSY,
-    sqlite3.SQLITE_LOCKED,
-    sqlite3.SQLITE_CANTOPEN,
-    sqlite3.SQLITE_NOMEM,
-    sqlite3.SQLITE_FULL,
-)
-
 # Gets (rows read, total rows or 0 if unknown).
 OnProgress = Callable[[int, int], None]
 
@@ -54,7 +57,8 @@ class Restorer:
         start_over: empties the store and closes its connection, before the file is replaced.
 
     Attributes:
-        replaced: the keys of rows that lost their id to another record.
+        replaced: the keys of rows to delete, because they are bad or have lost their id to another record.
+        successors: records whose id is taken only because the clock is behind.
         endings: rows with a shorter TTL that has run out, or that did not fit into the store.
         files: the files that the rows name.
     """
@@ -63,6 +67,7 @@ class Restorer:
         self,
         directory: DataDir,
         store: MemoryStore,
+        loss: Loss,
         ttl_ms: int,
         wall_ms: int,
         progress: OnProgress,
@@ -70,10 +75,14 @@ class Restorer:
     ) -> None:
         self.report = JournalReport(directory.journal)
         self.replaced: list[bytes] = []
+        self.successors: list[Record] = []
         self.endings: list[Ending] = []
         self.files = NamedFiles()
         self._directory = directory
         self._store = store
+        self._loss = loss
+        self._bad_rows: dict[bytes, int] = {}  # by row key, when the record has expired at the latest
+        self._latest_ms = wall_ms  # the newest time stamp, if the clock is behind that
         self._ttl_ms = ttl_ms
         self._wall_ms = wall_ms
         self._progress = progress
@@ -90,7 +99,7 @@ class Restorer:
                 self._read_expired(file)
                 self._read(file)
             except sqlite3.DatabaseError as exc:
-                if getattr(exc, "sqlite_errorcode", 0) & 0xFF in NOT_DAMAGE:  # without the extended code
+                if not is_damage(exc):
                     raise
                 self.report.damage = str(exc)
                 self._replace(file)
@@ -109,7 +118,8 @@ class Restorer:
         if not self._directory.journal.exists() and not self._directory.restored.exists():
             create_journal(self._directory.restored, ())
             damage = "the journal was missing; only its write-ahead log was found. A new journal was made"
-        self.report.damaged_path = self._directory.swap(self._wall_ms)
+        if self._directory.restored.exists():
+            self._swap()
         if self.report.damaged_path:
             self.report.damage = damage
 
@@ -122,26 +132,68 @@ class Restorer:
     def _read(self, file: JournalFile) -> None:
         """Restore the records of the journal. Raises sqlite3.DatabaseError if it is damaged."""
         self.report.expired, total = file.count(self._living_from)
+        file.check_order(self.report.expired + 1)
         self._progress(0, total)
         done = 0
-        last = self._living_from
         order = ArrivalOrder(lambda keys: _intact(file.lookup(keys)))
-        with closing(file.records(last)) as rows:
-            for records in batches(_intact(rows), READ_ROWS):
-                keys = [last, *map(row_key, records)]
-                if not all(map(lt, keys, keys[1:])):  # SQLite does not notice misplaced pages
-                    raise JournalDamaged("the saved records are damaged: they are not in the right order")
-                due = order.take(records, file.places(keys[1:]))
+        with closing(self._live_records(file)) as live:
+            for records in batches(live, READ_ROWS):
+                due = order.take(records, file.places(list(map(row_key, records))))
                 for batch in (due,) if isinstance(due, list) else batches(due, READ_ROWS):
                     self._offer(batch)
-                done, last = done + len(records), keys[-1]
+                done += len(records)
                 self._progress(done, total)
+        done += len(self._bad_rows)
         if done != total:  # A damaged key can make the range begin late or end early.
             raise JournalDamaged(f"the saved records are damaged: {done} were found instead of {total}")
         for batch in batches(order.rest(), READ_ROWS):
             self._offer(batch)
         self._name_files(file)
         file.continue_order()
+        self._note_bad_rows(file)
+
+    def _live_records(self, file: JournalFile) -> Generator[Record]:
+        """Yield the intact records, and collect the bad rows. Raises sqlite3.DatabaseError."""
+        last = self._living_from
+        # The time in a bad row's key may be wrong, so the next intact record bounds its expiry.
+        undated: list[bytes] = []
+        newest = None
+        with closing(file.rows(last)) as rows:
+            for key, record in rows:
+                last = checked_key(key, last)
+                if record is None:
+                    undated.append(last)
+                    continue
+                while undated:
+                    self._bad_rows[undated.pop()] = record.time_stamp + self._ttl_ms
+                newest = record
+                yield record
+        if newest is not None:
+            self._latest_ms = max(self._latest_ms, newest.time_stamp)
+        self._bad_rows |= dict.fromkeys(undated, self._latest_ms + self._ttl_ms)
+
+    def _note_bad_rows(self, file: JournalFile) -> None:
+        """Add the bad rows to the loss, and have them deleted: no retraction could find their texts."""
+        keys = list(self._bad_rows)
+        # Damage to the time in the first live key can make it the last of the expired ones.
+        with closing(file.rows(b"", self._living_from, newest_first=True)) as rows:
+            for key, record in islice(rows, 1):
+                if record is None:
+                    keys.append(checked_key(key, b""))
+                    self._loss.add_unknown(self._latest_ms + self._ttl_ms)
+        for key, end_ms in self._bad_rows.items():
+            self._loss.add(key[TIME_BYTES:], end_ms)
+        self.replaced += keys
+        if keys:
+            self.report.damage = f"saved records that do not match their SHA-256: {len(keys)}"
+
+    def _swap(self) -> None:
+        """Put the new journal in place. If it replaces anything, first note that records may be lost."""
+        journal = self._directory.journal
+        if journal.exists() or Path(f"{journal}{LOG_SUFFIX}").exists():
+            self._loss.add_unknown(self._latest_ms + self._ttl_ms)
+            self._loss.save()
+        self.report.damaged_path = self._directory.swap(self._wall_ms)
 
     def _name_files(self, file: JournalFile) -> None:
         self.files = NamedFiles()
@@ -164,7 +216,10 @@ class Restorer:
             if isinstance(result, Inserted):
                 continue
             if isinstance(result, IdTaken):
-                self.replaced.append(row_key(record))
+                if record.time_stamp >= result.holder.ends_at(self._ttl_ms):
+                    self.successors.append(record)
+                else:
+                    self.replaced.append(row_key(record))
             elif isinstance(result, HolderUnreadable):
                 raise JournalDamaged(str(result))
             else:
@@ -200,6 +255,7 @@ class Restorer:
         with suppress(sqlite3.DatabaseError), closing(rows):
             for record in filter(None, rows):
                 if not self._is_over(record):
+                    self._latest_ms = max(self._latest_ms, record.time_stamp)
                     yield record
                 elif _is_plan(record):
                     self.report.expired_plans.append(record)
@@ -217,8 +273,10 @@ class Restorer:
                 f"The new one needs up to {file.path.stat().st_size // 1_000_000 + 1} MB"
             ) from exc
         file.close()
-        self.report.damaged_path = self._directory.swap(self._wall_ms)
+        self._swap()
         self.report.left_out = 0
+        self._bad_rows.clear()
+        self.successors.clear()
         self.replaced.clear()
         self.endings.clear()
 

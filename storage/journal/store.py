@@ -13,19 +13,21 @@ Beyond `StoreLimits.memory_bytes`, the earliest arrivals are evicted, and `Rows`
 
 1. Only a durable record is evicted, and the row of a live record is deleted only after its stub.
 2. What alarms, retractions and files depend on is pinned (see `Tables`), so they need no readable disk.
-3. A record with a damaged row leaves the store. Anti-entropy then fetches it like any missing record.
+3. A record with a damaged row leaves the store, and `loss` has it until anti-entropy has fetched it again.
 """
 
 import heapq
 import time
+from collections import deque
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import contextmanager
 
 from storage.base import IdTaken, RestoreListener, StoreFull, StoreLimits, StoreUnreadable
-from storage.data_dir import DataDir
+from storage.data_dir import JOURNAL_LOSS_NAME, DataDir
 from storage.durability import Durability, JournalReport
 from storage.journal.file import Ending, JournalFile, row_key
 from storage.journal.grace import CLEAN_AFTER_S, Grace
+from storage.journal.loss import Loss
 from storage.journal.restore import READ_ROWS, OnProgress, Restorer
 from storage.journal.rows import Rows
 from storage.journal.writer import JournalWriter
@@ -47,9 +49,6 @@ CACHE_PARTS = 16
 
 # An eviction frees this fraction more than it must, so that single posts share its fixed cost.
 SLACK_PARTS = 64
-
-# So many damaged records are remembered until they return. Anti-entropy also fetches the others.
-DAMAGED_MAX = 1_024
 
 
 class JournalBehind(StoreFull):
@@ -87,7 +86,7 @@ class JournalStore(MemoryStore):
         self._writer: JournalWriter | None = None  # no writer while the journal is read
         self._replaced: list[bytes] = []  # row keys
         self._lost: list[Stub] = []  # removed unread, but not yet returned by `take_lost`
-        self._damaged: dict[int, Stub] = {}  # by the hash of the id, until a record with that id arrives
+        self.loss = Loss(directory.path / JOURNAL_LOSS_NAME, until_ms=wall_ms + ttl_ms)
         self.damaged_total = 0
         self._swept_ms = wall_ms  # the time of the latest `expire`
         self._reading = JournalFile(directory.journal, ttl_ms)
@@ -99,7 +98,7 @@ class JournalStore(MemoryStore):
         self._clean_at_s = time.monotonic() + CLEAN_AFTER_S
         try:
             super().__init__(ttl_ms, limits)
-            restorer = Restorer(directory, self, ttl_ms, wall_ms, self._on_progress, self._clear)
+            restorer = Restorer(directory, self, self.loss, ttl_ms, wall_ms, self._on_progress, self._clear)
             with self.restoring():
                 file = restorer.open()  # about ten seconds for a million records
         except BaseException:  # also after Ctrl-C
@@ -110,18 +109,32 @@ class JournalStore(MemoryStore):
         self._tables.evicts_at_once = False
         self.report: JournalReport = restorer.report
         # These rows are not in the store, but a tombstone must erase their texts all the same.
-        self._unloaded = {plan.id: row_key(plan) for plan in self.report.expired_plans if plan.raw}
+        self._unloaded: dict[str, list[bytes]] = {}  # row keys by id
+        for record in (*self.report.expired_plans, *restorer.successors):
+            if not record.is_tombstone:
+                self._unloaded.setdefault(record.id, []).append(row_key(record))
+        self._successors = deque(sorted(restorer.successors, key=row_key))
         self._writer = JournalWriter(
-            file, durable_seq=self._tables.seq, files=restorer.files, close_reader=self.rows.close
+            file,
+            durable_seq=self._tables.seq,
+            files=restorer.files,
+            close_reader=self.rows.close,
+            loss=self.loss,
         )
         self._writer.remove(restorer.replaced + self._replaced)
         self._replaced.clear()
         self._over += restorer.endings
+        self._over += [Ending.of(record, ttl_ms) for record in restorer.successors if record.cut_ms]
         heapq.heapify(self._over)
 
     @property
     def trouble(self) -> str:
         return self.writer.trouble
+
+    @property
+    def read_error(self) -> str:
+        """Why a reader or the cleaner cannot get at some rows, or ""."""
+        return self.rows.trouble or self.writer.clean_error
 
     @property
     def durability(self) -> Durability:
@@ -151,6 +164,8 @@ class JournalStore(MemoryStore):
         now_s = time.monotonic()
         self._grace.read(now_s, wall_ms)
         self._remove_ended(expired, wall_ms)
+        self.loss.shrink_note(self.writer.durable_seq, self._grace.sure_ms)
+        self.writer.save_loss()
         if now_s >= self._clean_at_s and len(expired) < count_max and not self._has_expired(wall_ms):
             self._clean_at_s = now_s + CLEAN_EVERY_S
             self.writer.remove_expired(key_bound(self._grace.sure_ms - self._ttl_ms + 1))
@@ -174,8 +189,16 @@ class JournalStore(MemoryStore):
 
     def damaged(self, wall_ms: int) -> list[bytes]:
         """Return the digests of the live records that were dropped as damaged, and have not returned."""
-        self._damaged = {h: stub for h, stub in self._damaged.items() if not self._is_over(stub, wall_ms)}
-        return [stub.digest for stub in self._damaged.values()]
+        return self.loss.missing(wall_ms)
+
+    def take_successors(self, wall_ms: int) -> list[Record]:
+        """Return, only once, the `Restorer.successors` whose time has come. Their ids are free by now."""
+        due: list[Record] = []
+        while self._successors and self._successors[0].time_stamp <= wall_ms:
+            record = self._successors.popleft()
+            if record.id in self._unloaded:  # Otherwise it was retracted.
+                due.append(record)
+        return due
 
     def doubt_clock(self) -> None:
         self._grace.prolong(time.monotonic())
@@ -251,8 +274,7 @@ class JournalStore(MemoryStore):
         if self._is_over(stub, self._swept_ms):  # Its row may have been deleted for that reason.
             return
         self.damaged_total += 1
-        if len(self._damaged) < DAMAGED_MAX:
-            self._damaged[stub.id_hash] = stub
+        self.loss.add(stub.digest, stub.ends_at(self._ttl_ms), stub.id_hash)
         if self._writer is not None:  # A retraction could no longer find what is left of the text.
             self._writer.remove([row_key(stub)])
 
@@ -307,15 +329,13 @@ class JournalStore(MemoryStore):
             if self._unloaded:
                 ids = [r.id for r in run.values() if r.is_tombstone and r.id in self._unloaded]
                 if ids:
-                    self._writer.remove([self._unloaded.pop(id) for id in ids])
+                    self._writer.remove([key for id in ids for key in self._unloaded.pop(id)])
             # Remove old records only after the new one is written. Otherwise a crash between the two would
             # lose both.
             if self._replaced:
                 self._writer.remove(self._replaced)
                 self._replaced.clear()
-        if self._damaged:
-            for record in run.values():
-                self._damaged.pop(hash(record.id), None)
+        self.loss.on_stored(run.values(), self._tables.seq)
         # To evict more than was inserted works off a backlog, without a long stall after a slow commit.
         count = 2 * len(run)
         while (count > 0 or self._is_restoring) and (evicted := self.evict()):

@@ -17,15 +17,19 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from itertools import islice
 
+from storage.data_dir import remove_set_aside
 from storage.journal.file import (
     TRANSACTION_CHARS_MAX,
     TRANSACTION_RECORDS_MAX,
     Ending,
     JournalFile,
     batches,
+    is_damage,
     row_key,
 )
+from storage.journal.loss import Loss
 from storage.journal.named_files import NamedFiles
+from storage.sums import TIME_BYTES
 from validator import Record
 
 # The group commit interval. A transaction costs 150 µs of CPU besides the sync (measured). After a quiet
@@ -63,6 +67,7 @@ class JournalWriter:
         durable_seq: the sequence number of the last record that is already in the file.
         files: the files that its rows name.
         close_reader: closes the other connection to the file, from any thread.
+        loss: it is saved before each commit, so before a bad row is deleted.
 
     Attributes:
         on_change: called in the thread after each attempt to write. It must neither block nor raise.
@@ -75,11 +80,16 @@ class JournalWriter:
         durable_seq: int = 0,
         files: NamedFiles | None = None,
         close_reader: Callable[[], None] = lambda: None,
+        loss: Loss | None = None,
     ) -> None:
         self.on_change: Callable[[], None] = lambda: None
         self.durable_seq = durable_seq
         self.commits = 0
         self._file = file
+        self._loss = loss
+        self._range_damage = ""  # what the deletion by range has met
+        self._key_damage = ""  # what the deletion by key has met
+        self._stuck_key = b""  # the greatest row key whose deletion was given up because of damage
         self._close_reader = close_reader
         # (seq, row key, record); None deletes the row.
         self._queue = deque[tuple[int, bytes, Record | None]]()
@@ -124,10 +134,21 @@ class JournalWriter:
         return share > BEHIND_SHARE and not self.trouble
 
     @property
+    def has_backlog(self) -> bool:
+        """Whether the queue holds a whole transaction or more."""
+        return len(self._queue) >= TRANSACTION_RECORDS_MAX or self._queued_chars >= TRANSACTION_CHARS_MAX
+
+    @property
     def trouble(self) -> str:
         if time.monotonic() - self._begun_s > DISK_ANSWER_S_MAX:
             return f"the disk has not answered for {DISK_ANSWER_S_MAX:.0f} s"
         return self._error
+
+    @property
+    def clean_error(self) -> str:
+        """The damage that keeps expired rows from being deleted, or ""."""
+        damage = self._range_damage or self._key_damage
+        return f"expired records cannot be deleted from {self._file.path}: {damage}" if damage else ""
 
     def names_file(self, content: bytes) -> bool:
         return content in self._files
@@ -150,10 +171,7 @@ class JournalWriter:
                 # If the clock was set back, this record has not expired after all.
                 if key < self._expired_below:
                     self._expired_below = key
-            is_full = (
-                len(self._queue) >= TRANSACTION_RECORDS_MAX or self._queued_chars >= TRANSACTION_CHARS_MAX
-            )
-            if is_full or not defer:
+            if self.has_backlog or not defer:
                 self.hurry()
             elif was_empty:  # otherwise the thread knows when to write
                 self._work.notify()
@@ -194,6 +212,15 @@ class JournalWriter:
             # SQLite overwrites their texts, so that nobody can read them.
             self._expired_below, self._clean = bound, True
             self._work.notify()
+
+    def save_loss(self) -> None:
+        """Have the loss saved soon if it has changed, even if nothing else is to be written."""
+        if self._is_loss_unsaved():
+            with self._work:
+                self._work.notify()
+
+    def _is_loss_unsaved(self) -> bool:
+        return self._loss is not None and self._loss.is_unsaved
 
     def read(self, begin: bytes, count_max: int) -> list[Record]:
         """Return a batch of records from this row key on; none if the file is closed or cannot be read."""
@@ -249,7 +276,7 @@ class JournalWriter:
     def _wait_for_work(self) -> bool:
         """Return False once the writer is closing and the queue is empty."""
         with self._work:
-            while not (self._urgent or self._clean or self._closing.is_set()):
+            while not (self._urgent or self._clean or self._is_loss_unsaved() or self._closing.is_set()):
                 due_s = min(
                     self._deferred_s if self._queue else math.inf,
                     self._empty_log_s if self._log_dirty else math.inf,
@@ -258,7 +285,7 @@ class JournalWriter:
                 if (wait_s := due_s - time.monotonic()) <= 0:
                     break
                 self._work.wait(None if wait_s == math.inf else wait_s)
-            return bool(self._queue) or not self._closing.is_set()
+            return bool(self._queue) or self._is_loss_unsaved() or not self._closing.is_set()
 
     def _ended_due_s(self) -> float:
         # Each slice costs a sync, so small ones are rare.
@@ -276,15 +303,45 @@ class JournalWriter:
         try:
             self._file.commit((), list(sizes))
             self._log_dirty = True
+            if not self._stuck_key:
+                self._key_damage = ""
         except sqlite3.Error as error:  # new records can be written nevertheless
             self._close_file()
+            if is_damage(error):
+                self._key_damage = str(error)
             if isinstance(error, sqlite3.OperationalError):  # a full disk passes; a damaged page does not
                 with self._work:
                     self._ended.update(
                         (k, size) for k, size in sizes.items() if k not in self._queued_extended
                     )
                     self._ended_behind = False
+            else:
+                self._stuck_key = max([self._stuck_key, *sizes])
         self._removed(sizes)  # also after an error: deleting their files may be what frees the disk
+
+    def _delete_expired(self) -> None:
+        """Take one step of the deletion by range."""
+        bound = self._expired_below
+        try:
+            has_more = self._file.clean(bound, self._removed)
+        except sqlite3.Error as error:  # new records can be written nevertheless, even beside a damaged page
+            has_more = False  # until the next `remove_expired`
+            self._close_file()
+            if is_damage(error):
+                self._range_damage = str(error)
+        else:
+            if not has_more:
+                self._on_cleaned(bound)
+        if not has_more:
+            remove_set_aside(self._file.path.parent, before_ms=int.from_bytes(bound[:TIME_BYTES], "big"))
+        self._clean = has_more
+
+    def _on_cleaned(self, bound: bytes) -> None:
+        """Forget the damage that is disproved, now that all rows below `bound` are gone."""
+        self._range_damage = ""
+        if self._stuck_key and self._stuck_key < bound:
+            self._stuck_key = b""
+            self._key_damage = ""
 
     def _removed(self, keys: Iterable[bytes]) -> None:
         with self._work:
@@ -295,11 +352,7 @@ class JournalWriter:
     def _write(self) -> None:
         """Delete some expired rows, then commit the oldest queued changes."""
         if self._clean and not self._closing.is_set():
-            try:
-                self._clean = self._file.clean(self._expired_below, self._removed)
-            except sqlite3.Error:  # new records can be written nevertheless, even beside a damaged page
-                self._clean = False  # until the next `remove_expired`
-                self._close_file()
+            self._delete_expired()
         if self._ended_due_s() <= time.monotonic():
             self._delete_ended()
         with self._work:
@@ -310,6 +363,8 @@ class JournalWriter:
                     break
                 changes.append(change)
             self._urgent = max(self._urgent, len(changes))  # a failed write is retried without deferral
+        if self._loss is not None:  # after the changes were taken, so it covers each bad row among them
+            self._loss.save()
         if changes:
             # If a row changes several times, write only the last change. Skip records that have expired.
             last = {key: record for _, key, record in changes if key >= expired_below}

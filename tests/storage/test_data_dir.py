@@ -65,7 +65,7 @@ def test_files_are_private_even_in_a_shared_directory(tmp_path: Path) -> None:
             assert set(modes().values()) == {0o600}
             assert "journal.sqlite-wal" in modes()
         (tmp_path / "journal.sqlite").chmod(0o644)
-    assert len(modes()) == 4
+    assert len(modes()) == 5
 
 
 def test_only_the_nodes_own_unfinished_files_are_removed(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ def node_and_later_peer(folder):
     with cluster("--record-memory", "2KiB") as made:
         made.constants = {"node.core.SWEEP_S_MAX": 0.2, "node.data.repairs.REQUEST_EVERY_S": 0.2}
         node = made.add("--data-dir", str(folder / "node")).wait_ready()
-        yield node, lambda: made.add("--data-dir", str(folder / "peer"))
+        yield node, lambda name="peer": made.add("--data-dir", str(folder / name))
         assert "Traceback" not in node.log.read_text()
 
 
@@ -74,3 +74,45 @@ def test_a_destroyed_page_gives_errors_until_a_peer_has_sent_its_records(tmp_pat
         wait_until(lambda: texts(node) is not None, "the peer has sent copies")
         assert texts(node) == [*TEXTS, "Posts go on."]
         assert says(node, "cannot read its disk")
+
+
+def restart_without_a_page(node, folder):
+    node.kill()
+    journal = (folder / "journal.sqlite").read_bytes()
+    at = journal.index(b"350 xxx") // PAGE_BYTES * PAGE_BYTES
+    overwrite(folder, journal[at : at + 200], bytes(PAGE_BYTES))
+    node.start().wait_ready()
+
+
+def test_a_repair_that_lost_records_is_told_until_it_is_dismissed(tmp_path):
+    with node_and_later_peer(tmp_path) as (node, _):
+        restart_without_a_page(node, tmp_path / "node")
+        node.kill()
+        node.start().wait_ready()
+        assert not node.get("/v1/status")["ok"]
+        assert node.get("/v1/node")["journal"]["lacks_records"]
+        assert says(node, "dayfly doctor --dismiss-damage")
+        assert node.ask("GET", VICTIM).headers["dayfly-incomplete"] == "damaged"
+        assert node.ask("DELETE", "/v1/warnings/damage").status == 204
+        node.kill()
+        assert node.start().wait_ready().get("/v1/status")["ok"]
+
+
+def test_only_a_peer_that_had_records_makes_up_for_a_repair(tmp_path):
+    def is_in_sync():
+        return any(peer["in_sync"] for peer in node.peers)
+
+    with node_and_later_peer(tmp_path) as (node, start_peer):
+        node.constants |= {"node.data.repairs.STABLE_AGE_MS": 0, "node.data.repairs.REQUEST_EVERY_S": 0}
+        restart_without_a_page(node, tmp_path / "node")
+        new = start_peer("new")
+        wait_until(lambda: new.answers and texts(new) == texts(node), "the new peer has copied")
+        node.post("Its commit covers the note.")
+        node.kill()
+        node.start().wait_ready()
+        wait_until(is_in_sync, "both have compared their records")
+        wait_until(lambda: node.peers[0]["synced_s"] > 0.5, "a sweep has seen that")
+        assert "dayfly-incomplete" in node.ask("GET", VICTIM).headers
+        start_peer()
+        wait_until(lambda: not says(node, "has damaged records"), "the trouble has ended")
+        assert texts(node)[:-1] == TEXTS

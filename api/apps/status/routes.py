@@ -4,6 +4,7 @@ from quart import Blueprint, Response
 
 from api.access.grant import Need, current_grant, needs
 from api.apps.status.board import Board
+from api.errors import Problem
 from api.http.reply import not_modified
 from api.openapi.declare import JSON, NOT_MODIFIED, ResponseDoc, operation
 from api.publish import wait_for_registry
@@ -39,13 +40,17 @@ def make_blueprint(node: Node) -> Blueprint:
         example="curl -X DELETE {node}/v1/warnings/damage",
     )
     async def dismiss_damage() -> Response:
-        """Accept that this node's saved registry has lost entries, so that its status can be fine again.
+        """Accept that damage has cost this node records or entries, so that its status can be fine again.
 
         It needs the right to retract everything. `dayfly doctor --dismiss-damage` calls this route."""
         grant = current_grant()
         if not grant.may_retract(""):
             raise grant.refusal("dismiss damage; that needs the right to retract everything")
         node.cluster.registry.dismiss_loss()
+        try:
+            await node.dismiss_lost_records()
+        except OSError as error:
+            raise Problem("not-durable", f"{error}; the warning may return when this node restarts") from None
         await wait_for_registry(node)
         return Response(b"", 204)
 

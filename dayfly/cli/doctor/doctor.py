@@ -53,7 +53,7 @@ def run_checks(
     """Print the findings unless `quiet`, and return the exit code.
 
     `given` names the settings that are not defaults. An empty `url` is derived from `config`. With `dismiss`,
-    the node is first told to stop reporting a damaged registry.
+    the node is first told to stop reporting what a damaged disk has lost.
     """
     address = client.addresses[0]
     guessed = isinstance(address, KnownAddress) and not address.named

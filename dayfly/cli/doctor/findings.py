@@ -414,6 +414,10 @@ def _journal(node: NodeState) -> Finding:
     if journal.read_error:
         fix = "check the disk, then restart the node, which repairs the journal"
         return Finding("journal", "bad", journal.read_error, fix)
+    if journal.lacks_records:
+        found = f"saved records may be missing, because {journal.path} was damaged"
+        fix = "check the disk; start a node that has the records, or run: dayfly doctor --dismiss-damage"
+        return Finding("journal", "warning", found, fix)
     if journal.damaged:
         found = f"records that were found damaged in {journal.path} since the start: {journal.damaged}"
         return Finding("journal", "warning", found, "check the disk; the node asks its peers for the records")

@@ -299,6 +299,7 @@ def test_a_journal_error_is_bad_and_damage_a_warning(shown: dict[str, Any]) -> N
     assert of("journal", facts(shown, journal=well | {"trouble": "the disk is full"}))[0][0] == "bad"
     assert of("journal", facts(shown, journal=well | {"read_error": "disk I/O error"}))[0][0] == "bad"
     assert of("journal", facts(shown, journal=well | {"damaged": 1}))[0][0] == "warning"
+    assert of("journal", facts(shown, journal=well | {"lacks_records": True}))[0][0] == "warning"
     aside = "/d/journal-damaged-20261121T120000.sqlite"
     damaged = facts(shown, journal=well | {"set_aside": aside})
     fix = f"check the disk, then delete {aside} and, if it exists, {aside}-wal"

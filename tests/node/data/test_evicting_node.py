@@ -80,3 +80,10 @@ async def test_what_a_full_peer_needs_is_found_without_the_disk(tmp_path, store)
         reads = Reads(store)
         assert node.urgent_after(0, 10) == ([tombstone.digest], len(IDS) + 1)
         assert reads.count == 0
+
+
+async def test_a_short_slice_is_not_the_last_page(tmp_path, store):
+    async with nodes(tmp_path) as start:
+        records = fill(node := await start(store=store))
+        assert node.read_page(b"", 100) == (records[:1], True)
+        assert node.read_page(records[-1].key, 100) == ([], False)

@@ -11,7 +11,7 @@ from node.apps.alerts.members.alarm_parts import LATE, MACHINES
 from node.apps.alerts.members.health import CANNOT_WRITE, CLOCK, DISK, STORE, HealthFinding
 from node.apps.alerts.plans.plan import TEXT_BYTES_MAX
 from node.replication.capacity import is_store_full
-from storage import JournalStore, MemoryStore, Store, StoreReader, StoreUnreadable
+from storage import Store, StoreReader, StoreUnreadable, has_room_for_alarm, journal_of
 from validator import Record
 from validator.series import NOTIFY_PREFIX
 
@@ -40,13 +40,18 @@ def disk_finding(journal_error: str, registry_error: str) -> HealthFinding | Non
 
 def journal_finding(store: Store, wall_ms: int) -> HealthFinding | None:
     """Find saved records that cannot be served. Alarms go on, because their records stay in memory."""
-    if not isinstance(store, JournalStore):
+    journal = journal_of(store)
+    if journal is None:
         return None
-    if error := store.rows.trouble:
+    if error := journal.read_error:
         text = f"cannot read saved records; check its disk, then restart it: {error}"
         return HealthFinding("unreadable", text, False, "cannot read its disk")
-    if store.damaged(wall_ms):
-        text = "lacks records that were damaged on its disk, until a peer supplies them; check the disk"
+    if journal.loss.lasts(wall_ms):
+        verb = "lacks" if journal.damaged(wall_ms) else "may lack"
+        text = (
+            f"{verb} records that were damaged on its disk, until a peer supplies them; check the disk;"
+            " if no peer has them, run there: dayfly doctor --dismiss-damage"
+        )
         return HealthFinding("damaged", text, False, "has damaged records")
     return None
 
@@ -81,9 +86,7 @@ class StoreCheck:
 
     def _has_room_for_alarms(self) -> bool:
         """Return whether a dead machine and a late check can ring although the store is full."""
-        if not isinstance(self._store, MemoryStore):
-            return False
-        return all(self._store.alarm_room.fits(part, TEXT_BYTES_MAX) for part in (MACHINES, LATE))
+        return all(has_room_for_alarm(self._store, part, TEXT_BYTES_MAX) for part in (MACHINES, LATE))
 
 
 def _describe(store: Store, wall_ms: int) -> str:

@@ -1,0 +1,33 @@
+"""What the built-in stores can do beyond the `Store` protocol. No other package asks for a store's class."""
+
+from collections.abc import Callable, Sequence
+
+from storage.base import IdTaken, Inserted, Store, StoreFull, durability_of
+from storage.journal.store import JournalStore
+from storage.memory.store import MemoryStore
+from validator import Record
+
+
+def journal_of(store: Store) -> JournalStore | None:
+    """Return the built-in journal that saves the store's records, if there is one."""
+    durability = durability_of(store)
+    return durability if isinstance(durability, JournalStore) else None
+
+
+def add_with_alarms(
+    store: Store,
+    records: Sequence[Record],
+    wall_ms: int,
+    part_of: Callable[[Record], str | None],
+    *,
+    first_stays: bool,
+) -> list[Inserted | IdTaken | StoreFull]:
+    """Add records like `Store.add_many`, and let them use the room for alarms if the store has one."""
+    if isinstance(store, MemoryStore):
+        return store.add_with_alarms(records, wall_ms, part_of, first_stays)
+    return store.add_many(records, wall_ms, first_stays)
+
+
+def has_room_for_alarm(store: Store, part: str, size_bytes: int) -> bool:
+    """Return whether the store would take such an alarm even if it is full."""
+    return isinstance(store, MemoryStore) and store.alarm_room.fits(part, size_bytes)
