@@ -112,17 +112,27 @@ class LeanHTTP(TrioASGIHTTPConnection):
         return await self.app.handle_request(request)
 
     async def _read_body(self, receive: ASGIReceiveCallable) -> bytes | None:
-        """Return None after a disconnect. Raises Problem if the body is too large or too slow."""
+        """Return None after a disconnect. Raises Problem if the body is too large or too slow.
+
+        Each byte extends the time limit, so that a body may go on at the least rate of an upload.
+        """
         state = Exchange.of(self.scope).state
         size_max, timeout_s = state.limits.body_bytes_max, state.limits.body_timeout_s
         pieces: list[bytes] = []
         keeps_end = is_ping(self.scope["raw_path"])
-        with trio.move_on_after(timeout_s):
+        upload_s = state.limits.upload_timeout_s
+        received = 0
+        with trio.move_on_after(timeout_s) as waiting:
             while True:
                 message = await receive()
                 if message["type"] != "http.request":
                     return None
                 piece = message["body"]
+                received += len(piece)
+                if received <= size_max:  # A ping's body may be longer, but must not go on for ever.
+                    earned_s = upload_s * len(piece) / UPLOAD_BYTES_MIN
+                    latest_s = trio.current_time() + max(timeout_s, upload_s)
+                    waiting.deadline = min(waiting.deadline + earned_s, latest_s)
                 if keeps_end:
                     piece = b"".join([*pieces, piece])[-min(PING_BYTES_MAX, size_max) :]
                     pieces = []
@@ -139,7 +149,8 @@ class LeanHTTP(TrioASGIHTTPConnection):
                     return b"".join(pieces)
         if self._body_bytes >= UPLOAD_BYTES_MIN and self._leave_rest():
             return b"".join(pieces)
-        raise Problem("timeout", f"the body did not arrive within {timeout_s:g} seconds; send it faster")
+        least = f"{UPLOAD_BYTES_MIN} bytes in {upload_s:g} seconds"
+        raise Problem("timeout", f"the body did not arrive in time; send it faster, at least {least}")
 
     def _leave_rest(self) -> bool:
         """Leave the rest of the body to the view, if it is one that asks `has_unread_body`."""

@@ -29,8 +29,8 @@ class HttpLimits:
     # All bodies in memory; then 503. Without it, 512 clients could pin 4 GiB. One address gets `share_of` it.
     bodies_bytes_max: int = 64 * MIB
 
-    # For the whole body; then 408. 8 MiB need 4.5 Mbit/s. A timeout for each read would let a client send one
-    # byte a second for ever.
+    # For a body; then 408. Its bytes extend this at the rate of `upload_timeout_s`. A timeout for each read
+    # would let a client send one byte a second for ever.
     body_timeout_s: float = 15.0
 
     # Further uploads wait. Each keeps about 5 MiB in memory, and more do not make a disk faster.

@@ -111,7 +111,7 @@ async def test_a_welcome_client_that_waits_for_100_gets_it() -> None:
 
 
 async def test_a_body_that_comes_too_slowly_is_408(virtual_clock: trio.abc.Clock) -> None:
-    """The time limit is for the whole request body. Sending a byte now and then does not extend it."""
+    """Sending a byte now and then hardly extends the time limit."""
     app = QuartApp()
     limits = HttpLimits(body_timeout_s=0.3, linger_timeout_s=0.3)
     async with running(app.asgi, limits) as server:
@@ -130,6 +130,17 @@ async def test_a_body_that_comes_too_slowly_is_408(virtual_clock: trio.abc.Clock
         assert (answer.status, code(answer.body)) == (408, "timeout")
         await server.all_closed()
         assert app.stored == []
+
+
+@pytest.mark.parametrize(("pause_s", "status"), [(0.25, 200), (2, 408)])
+async def test_a_long_body_may_come_slowly_but_not_stall(virtual_clock, pause_s, status):
+    async with running(QuartApp().asgi, HttpLimits(body_timeout_s=0.3, upload_timeout_s=1)) as server:
+        client = await server.client()
+        await client.say(post(bytes(500_000), "/records")[:-2])
+        for _ in range(2):
+            await trio.sleep(pause_s)
+            await client.say(b"x")
+        assert (await client.answer()).status == status
 
 
 async def test_bodies_beyond_the_shared_limit_are_503() -> None:
