@@ -5,6 +5,7 @@ share only futures: `_addresses` is set when the node is ready, `_stop` when the
 `_ended` when its loop has ended. If the node ends before it is ready, `_addresses` gets the error.
 """
 
+import os
 import threading
 from collections.abc import Iterable
 from concurrent.futures import Future, InvalidStateError
@@ -30,6 +31,7 @@ class RunningNode:
         self._addresses = Future[tuple[str, str]]()
         self._stop = Future[None]()
         self._ended = Future[None]()
+        self._pid = 0  # of the process that has started the node
         # An empty context keeps the program's context variables, such as its own Quart request, out.
         self._thread = threading.Thread(
             target=Context().run, args=[self._run], name="dayfly node", daemon=True
@@ -49,12 +51,16 @@ class RunningNode:
 
     def stop(self) -> None:
         """Ask the node to stop, and return at once. Any thread or signal handler may call this."""
+        if self._is_forked():
+            return
         with suppress(InvalidStateError):  # It was asked before.
             self._stop.set_result(None)
 
     def wait(self) -> None:
         """Block until the node has stopped. If it has failed, the end of the block raises the error."""
         self._require_started()
+        if self._is_forked():
+            raise RuntimeError("the node runs in the parent process, so only that can wait for it")
         while not self._ended.done():
             with suppress(TimeoutError):
                 self._ended.exception(_WAIT_S)
@@ -82,6 +88,8 @@ class RunningNode:
         return self
 
     async def __aexit__(self, *exception: object) -> None:
+        if self._is_forked():
+            return
         self.stop()
         try:
             await in_thread(self.wait)
@@ -95,9 +103,16 @@ class RunningNode:
     def _start(self) -> None:
         if self._thread.ident is not None:
             raise RuntimeError("a node runs only once; call `run_node` again")
+        self._pid = os.getpid()
         self._thread.start()
 
+    def _is_forked(self) -> bool:
+        """Return whether this is the child of a fork. The node's thread runs only in the parent."""
+        return self._pid not in (0, os.getpid())
+
     def _close(self) -> None:
+        if self._is_forked():
+            return
         self.stop()
         self.wait()
         self._ended.result()

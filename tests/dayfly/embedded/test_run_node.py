@@ -131,3 +131,22 @@ def test_the_end_of_the_block_raises_the_failure_of_the_node(monkeypatch):
     monkeypatch.setattr(Node, "close", lambda node: 1 / 0)
     with pytest.RaisesGroup(ZeroDivisionError), run_node():
         pass
+
+
+def test_a_timedelta_counts_with_its_days():
+    with run_node(ttl=timedelta(hours=36)) as node:
+        receipt = Client(node.url).post("hello")
+    assert receipt.expires_at - receipt.time_stamp == 36 * 3_600_000
+
+
+def test_a_forked_child_leaves_the_block_and_the_node_goes_on():
+    program = """if True:
+        import os, signal, sys, dayfly
+        with dayfly.run_node() as node:
+            if not os.fork():
+                signal.alarm(30)
+                sys.exit()
+            print(os.wait()[1], dayfly.Client(node.url).post("x").result)
+    """
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
+    assert done.stdout == "0 stored\n", done.stderr
