@@ -13,6 +13,10 @@ the names in `__all__`. The modules in this package are not public: they can cha
 
 from typing import TYPE_CHECKING
 
+from node.version import VERSION as _VERSION
+
+__version__ = _VERSION
+
 if TYPE_CHECKING:
     from dayfly.embedded import *  # noqa: F403
     from node.client import *  # noqa: F403 - the two `__all__` list the public names
@@ -24,6 +28,10 @@ if TYPE_CHECKING:
 else:
     _ASYNC = ("AsyncClient", "AsyncValueWatch", "AsyncWatch", "TrioClient", "TrioWatch")
     _EMBEDDED = ("ACCEPT", "Outcome", "RunningNode", "StoredRecord", "Validator", "Verdict", "run_node")
+
+    def __dir__() -> list[str]:
+        special = [name for name in globals() if name.startswith("__")]
+        return [*special, *__getattr__("__all__")]
 
     def __getattr__(name: str) -> object:
         # Lazy, because the command imports this package too, and `dayfly health` must start quickly.

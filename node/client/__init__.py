@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from node.client.client import Client
 from node.client.request import BadOption
-from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.errors import DayflyError, NodeRefused, NodeUnreachable
 from node.schema.reach import Reach
 from node.schema.records import ReceivedRecord, RecordPage
 from node.schema.results import (
@@ -68,6 +68,7 @@ __all__ = [
     "CheckStatus",
     "Client",
     "CopyView",
+    "DayflyError",
     "Definition",
     "DestinationStatus",
     "FileProgress",

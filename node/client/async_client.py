@@ -1,14 +1,13 @@
 """The Python client for asyncio and trio. Each method runs that of `Client` in a thread.
 
-You can cancel a call at any time, but a cancelled post may have stored its record.
+You can cancel a call at any time. It then sends nothing new, but what it has sent may still take effect.
 """
 
-from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
-from datetime import datetime
-from functools import partial
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Mapping, Sequence
+from functools import partial, update_wrapper
 from itertools import islice
 from pathlib import Path
-from typing import IO, Any, Literal, Self, TypeVar
+from typing import IO, Any, Concatenate, Literal, ParamSpec, Self, TypeVar
 
 from node.client.async_watch import AsyncValueWatch, AsyncWatch
 from node.client.client import Client
@@ -18,12 +17,26 @@ from node.client.progress import WatchState
 from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S
 from node.client.transfer import FileProgress, OnFileProgress
 from node.schema.files import FileView
-from node.schema.media import VideoView
 from node.schema.records import ReceivedRecord
-from node.schema.results import Definition, Pause, PauseReceipt, Plan, Receipt, Series
-from node.schema.status import CheckDetail, Status
+from node.schema.results import Series
+from node.schema.status import CheckDetail
 
 _T = TypeVar("_T")
+_P = ParamSpec("_P")
+
+
+def _threaded(
+    method: Callable[Concatenate[Client, _P], _T],
+) -> Callable[Concatenate["AsyncClient", _P], Coroutine[Any, Any, _T]]:
+    """Return the async form of a method of `Client`, with the same signature and docstring."""
+
+    async def call(self: "AsyncClient", /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        return await in_thread(partial(method, self._client, *args, **kwargs))
+
+    update_wrapper(call, method)
+    call.__module__ = __name__
+    call.__qualname__ = f"AsyncClient.{method.__name__}"
+    return call
 
 
 class AsyncClient:
@@ -62,34 +75,24 @@ class AsyncClient:
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    async def post(
-        self,
-        raw: str | bytes,
-        *,
-        id: str | None = None,
-        signature: str | None = None,
-        attributes: Mapping[str, str] | None = None,
-        ttl: str | int | None = None,
-        wait: Literal["all"] | int | None = None,
-        wait_s: float = 2.0,
-        prefix: str = "",
-    ) -> Receipt:
-        """Post a record. See `Client.post`."""
-        given = partial(self._client.post, raw, id=id, signature=signature, attributes=attributes, ttl=ttl)
-        return await in_thread(partial(given, prefix=prefix, wait=wait, wait_s=wait_s))
-
-    async def retract(
-        self,
-        id: str,
-        *,
-        signature: str | None = None,
-        wait: Literal["all"] | int | None = None,
-        wait_s: float = 2.0,
-    ) -> Receipt:
-        """Retract a record. See `Client.retract`."""
-        return await in_thread(
-            partial(self._client.retract, id, signature=signature, wait=wait, wait_s=wait_s)
-        )
+    post = _threaded(Client.post)
+    retract = _threaded(Client.retract)
+    get = _threaded(Client.get)
+    set = _threaded(Client.set)
+    newest = _threaded(Client.newest)
+    schedule = _threaded(Client.schedule)
+    expect = _threaded(Client.expect)
+    define = _threaded(Client.define)
+    report = _threaded(Client.report)
+    check = _threaded(Client.check)
+    pause = _threaded(Client.pause)
+    resume = _threaded(Client.resume)
+    pauses = _threaded(Client.pauses)
+    status = _threaded(Client.status)
+    retract_series = _threaded(Client.retract_series)
+    files = _threaded(Client.files)
+    video = _threaded(Client.video)
+    show = _threaded(Client.show)
 
     async def list(
         self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
@@ -102,29 +105,6 @@ class AsyncClient:
         while (group := await in_thread(partial(next, groups, None))) is not None:
             for record in group:
                 yield record
-
-    async def get(self, id: str) -> ReceivedRecord | None:
-        """Return the record with this id, or None. See `Client.get`."""
-        return await in_thread(partial(self._client.get, id))
-
-    async def set(
-        self,
-        name: str,
-        raw: str | bytes,
-        *,
-        attributes: Mapping[str, str] | None = None,
-        ttl: str | int | None = None,
-        key_file: Path | None = None,
-        wait: Literal["all"] | int | None = None,
-        wait_s: float = 2.0,
-    ) -> Receipt:
-        """Give `name` a new value. See `Client.set`."""
-        given = partial(self._client.set, name, raw, attributes=attributes, ttl=ttl, key_file=key_file)
-        return await in_thread(partial(given, wait=wait, wait_s=wait_s))
-
-    async def newest(self, name: str) -> ReceivedRecord | None:
-        """Return the current value of `name`, or None. See `Client.newest`."""
-        return await in_thread(partial(self._client.newest, name))
 
     async def history(self, name: str) -> AsyncGenerator[ReceivedRecord]:
         """Yield the values of `name`, newest first. See `Client.history`, and `list` for leaving early."""
@@ -140,115 +120,12 @@ class AsyncClient:
             for row in page:
                 yield row
 
-    async def schedule(
-        self,
-        raw: str | bytes,
-        *,
-        delay: str | float | None = None,
-        at: datetime | None = None,
-        name: str | None = None,
-        attributes: Mapping[str, str] | None = None,
-        ttl: str | int | None = None,
-    ) -> Plan:
-        """Have the nodes post a text later. See `Client.schedule`."""
-        given = partial(self._client.schedule, raw, delay=delay, at=at, name=name)
-        return await in_thread(partial(given, attributes=attributes, ttl=ttl))
-
-    async def expect(
-        self,
-        name: str,
-        within: str | float | None = None,
-        raw: str | None = None,
-        *,
-        cron: str | None = None,
-        grace: str | float | None = None,
-        tz: str | None = None,
-        remind: str | float | None = None,
-        values: bool = False,
-        failure: str | None = None,
-        attributes: Mapping[str, str] | None = None,
-        ttl: str | int | None = None,
-        failures: int | str | None = None,
-        keep_output: bool = False,
-        run_id: str | None = None,
-        run_time: float | None = None,
-        exit_code: int | None = None,
-        signal: str | None = None,
-    ) -> Plan:
-        """Define the check `name`, and report. See `Client.expect`."""
-        given = partial(
-            self._client.expect, name, within, raw, failure=failure, attributes=attributes, ttl=ttl
-        )
-        given = partial(given, cron=cron, grace=grace, tz=tz, remind=remind, values=values)
-        given = partial(given, failures=failures, keep_output=keep_output)
-        given = partial(given, run_id=run_id, run_time=run_time, exit_code=exit_code, signal=signal)
-        return await in_thread(given)
-
-    async def define(
-        self,
-        name: str,
-        within: str | float | None = None,
-        raw: str | None = None,
-        *,
-        cron: str | None = None,
-        grace: str | float | None = None,
-        tz: str | None = None,
-        remind: str | float | None = None,
-        values: bool = False,
-        failures: int | str | None = None,
-        keep_output: bool = False,
-        attributes: Mapping[str, str] | None = None,
-        ttl: str | int | None = None,
-    ) -> Definition:
-        """State the check `name`, and report nothing. See `Client.define`."""
-        given = partial(self._client.define, name, within, raw, attributes=attributes, ttl=ttl)
-        given = partial(given, cron=cron, grace=grace, tz=tz, remind=remind, values=values)
-        return await in_thread(partial(given, failures=failures, keep_output=keep_output))
-
-    async def report(
-        self,
-        name: str,
-        *,
-        failure: str | None = None,
-        run_id: str | None = None,
-        run_time: float | None = None,
-        exit_code: int | None = None,
-        signal: str | None = None,
-    ) -> None:
-        """Report under the stored definition. See `Client.report`."""
-        given = partial(self._client.report, name, failure=failure, run_id=run_id, run_time=run_time)
-        return await in_thread(partial(given, exit_code=exit_code, signal=signal))
-
-    async def check(self, name: str) -> CheckDetail:
-        """Return a check with its runs. See `Client.check`."""
-        return await in_thread(partial(self._client.check, name))
-
     async def checks(self, *, prefix: str = "") -> AsyncGenerator[CheckDetail]:
         """Yield the checks that begin with `prefix`. See `Client.checks`, and `list` for leaving early."""
         rows = self._client.checks(prefix=prefix)
         while page := await in_thread(partial(_page, rows)):
             for row in page:
                 yield row
-
-    async def pause(self, name: str, duration: str | float) -> PauseReceipt:
-        """Hold back the alarms of `name` for a time. See `Client.pause`."""
-        return await in_thread(partial(self._client.pause, name, duration))
-
-    async def resume(self, name: str) -> PauseReceipt:
-        """End the pause of `name`. See `Client.resume`."""
-        return await in_thread(partial(self._client.resume, name))
-
-    async def pauses(self) -> Sequence[Pause]:
-        """Return the pauses that have not ended. See `Client.pauses`."""
-        return await in_thread(self._client.pauses)
-
-    async def status(self) -> Status:
-        """Return whether everything is fine. See `Client.status`."""
-        return await in_thread(self._client.status)
-
-    async def retract_series(self, name: str) -> None:
-        """Retract all values of `name`, cancel its plan and end its check. See `Client.retract_series`."""
-        return await in_thread(partial(self._client.retract_series, name))
 
     async def send(
         self,
@@ -286,29 +163,22 @@ class AsyncClient:
             partial(self._client.fetch, id, to, force=force, on_progress=report, exact=exact)
         )
 
-    async def files(
-        self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
-    ) -> Sequence[FileView]:
-        """Return the files that have not expired. See `Client.files`."""
-        return await in_thread(
-            partial(self._client.files, since=since, prefix=prefix, search=search, last=last)
+    def watch(
+        self,
+        *,
+        since: str = "now",
+        prefix: str = "",
+        resume: WatchState | None = None,
+        wait_for_node: bool = False,
+    ) -> AsyncWatch:
+        """Return an async iterator that waits for new records and never ends. See `Client.watch`."""
+        return AsyncWatch(
+            self._client.watch(since=since, prefix=prefix, resume=resume, wait_for_node=wait_for_node)
         )
 
-    async def video(self, id: str, *, wait_s: float = 0) -> VideoView:
-        """Return an uploaded video's encoding state and where to play it. See `Client.video`."""
-        return await in_thread(partial(self._client.video, id, wait_s=wait_s))
-
-    async def show(self, path: str) -> dict[str, Any]:
-        """Return the state of a node or of its peers as a JSON object. See `Client.show`."""
-        return await in_thread(partial(self._client.show, path))
-
-    def watch(self, *, since: str = "now", prefix: str = "", resume: WatchState | None = None) -> AsyncWatch:
-        """Return an async iterator that waits for new records and never ends. See `Client.watch`."""
-        return AsyncWatch(self._client.watch(since=since, prefix=prefix, resume=resume))
-
-    def watch_values(self, prefix: str = "") -> AsyncValueWatch:
+    def watch_values(self, prefix: str = "", *, wait_for_node: bool = False) -> AsyncValueWatch:
         """Return an async iterator of the current values, and then of changes. See `Client.watch_values`."""
-        return AsyncValueWatch(self._client.watch_values(prefix))
+        return AsyncValueWatch(self._client.watch_values(prefix, wait_for_node=wait_for_node))
 
 
 def _report(on_progress: OnFileProgress | None, progress: FileProgress) -> None:

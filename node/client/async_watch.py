@@ -21,7 +21,7 @@ class BaseAsyncWatch(AsyncIterator[Item]):
 
     @property
     def is_silent(self) -> bool:
-        """Whether no node answers any more."""
+        """Whether the watch gets nothing, because no node answers or because it has raised an error."""
         return self._base.is_silent
 
     async def __anext__(self) -> Item:
@@ -76,6 +76,10 @@ class AsyncWatch(BaseAsyncWatch[ReceivedRecord]):
     def state(self) -> WatchState:
         """Return the position, to pass to a later watch as `resume`."""
         return self._watch.state()
+
+    def position(self) -> WatchState:
+        """Return `state()` without its hashes. See `Watch.position`."""
+        return self._watch.position()
 
 
 class AsyncValueWatch(BaseAsyncWatch[Change]):

@@ -142,6 +142,6 @@ class BaseClient:
 def preferring(client: BaseClient, address: NodeAddress, *, stays: bool) -> BaseClient:
     """Return a copy that asks `address` first. With `stays`, it waits for that node even if it is unwell."""
     moved = copy(client)
-    moved.addresses = sorted(client.addresses, key=lambda each: each != address)
+    moved.addresses = [address, *(each for each in client.addresses if each != address)]
     moved._in_order = stays
     return moved

@@ -41,7 +41,7 @@ class Client(BaseClient):
     Args:
         nodes: URLs of nodes, such as `http://127.0.0.1:8080`, or only a host or a port. If a node does not
             answer, or has trouble of its own such as a full disk, the client asks the next. It goes back
-            when the earlier node is well again.
+            when the earlier node is well again. A name with several addresses counts as the list of them.
         user: `name:password`, if the nodes need a password. `name:file:PATH` reads it from a file.
         token: a bearer token, if the nodes need one. `file:PATH` reads it from a file.
         ca: PEM file with the certificates to trust for https; None to trust those of the system.
@@ -492,7 +492,12 @@ class Client(BaseClient):
             return response.decode(dict[str, Any])
 
     def watch(
-        self, *, since: str = "now", prefix: str = "", resume: lazy.WatchState | None = None
+        self,
+        *,
+        since: str = "now",
+        prefix: str = "",
+        resume: lazy.WatchState | None = None,
+        wait_for_node: bool = False,
     ) -> lazy.Watch:
         """Return an endless iterator of new records, which fails over between the nodes.
 
@@ -501,7 +506,8 @@ class Client(BaseClient):
         Args:
             since: where to begin: `now` for new records only, or for example `all` or `10m`, as for `list`.
             prefix: only records whose ids begin with this.
-            resume: what `state()` of an earlier watch returned, to continue there. `since` is then ignored.
+            resume: the `state()` or `position()` of an earlier watch, to continue there instead of `since`.
+            wait_for_node: if no node answers at the start, keep trying instead of raising NodeUnreachable.
         """
         from node.client.watch import Watch  # slow import
 
@@ -513,19 +519,23 @@ class Client(BaseClient):
             transport=self.transport,
             timeout_s=self._timeout_s,
             posted=self._posted.copy(),
+            wait_for_node=wait_for_node,
         )
 
-    def watch_values(self, prefix: str = "") -> lazy.ValueWatch:
+    def watch_values(self, prefix: str = "", *, wait_for_node: bool = False) -> lazy.ValueWatch:
         """Return an endless iterator of `(name, record)`: each current value, and then each change.
 
         The record is None when the name has no value any more, by retraction or expiry.
 
         Args:
             prefix: only names that begin with this. As for `newest`, a plain record's id is its name.
+            wait_for_node: as for `watch`.
         """
         from node.client.value_watch import ValueWatch  # slow import
 
-        return ValueWatch(self.addresses, prefix, self.transport, self._timeout_s)
+        return ValueWatch(
+            self.addresses, prefix, self.transport, self._timeout_s, wait_for_node=wait_for_node
+        )
 
 
 def _receipt(response: NodeResponse, raw: str | bytes) -> Receipt:

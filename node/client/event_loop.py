@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 import trio
 
+from node.client.cancellation import Cancellation, cancelled_by
 from node.client.prefetch import Prefetch
 
 # The calls that one asyncio loop runs at a time. This is also trio's default. Watches do not count.
@@ -27,24 +28,47 @@ _local = threading.local()
 
 
 async def in_thread(call: Callable[[], _T]) -> _T:
-    """Run `call` in a thread. After a cancellation, the thread goes on and its result is dropped."""
-    if trio.lowlevel.in_trio_task():
-        return await trio.to_thread.run_sync(call, abandon_on_cancel=True)
+    """Run `call` in a thread. A cancellation returns at once, and ends the requests of that thread."""
+    cancellation = Cancellation()
+
+    def run() -> _T:
+        with cancelled_by(cancellation):
+            return call()
+
+    try:
+        if trio.lowlevel.in_trio_task():
+            return await trio.to_thread.run_sync(run, abandon_on_cancel=True)
+        return await _in_thread_of_asyncio(run)
+    finally:
+        cancellation.cancel()  # This does nothing if the call has ended.
+
+
+async def _in_thread_of_asyncio(call: Callable[[], _T]) -> _T:
+    """Do what `trio.to_thread.run_sync` does: a cancelled call keeps its place until its thread ends."""
     loop = asyncio.get_running_loop()
     if getattr(_local, "loop", None) is not loop:
         _local.loop = loop
         _local.calls = asyncio.Semaphore(CALLS_MAX)
-    async with _local.calls:
-        result = Future[_T]()
-        caller = asyncio.wrap_future(result)
+    calls: asyncio.Semaphore = _local.calls
+    await calls.acquire()
+    result = Future[_T]()
+    caller = asyncio.wrap_future(result)
 
-        def work() -> None:
-            _local.caller = caller
-            _fulfil(result, call)
-            del _local.caller
+    def work() -> None:
+        _local.caller = caller
+        _fulfil(result, call)
+        del _local.caller
 
-        trio.lowlevel.start_thread_soon(work, lambda _: None, "dayfly call")
-        return await caller
+    def release(_: object) -> None:
+        with suppress(RuntimeError):  # The loop has ended.
+            loop.call_soon_threadsafe(calls.release)
+
+    try:
+        trio.lowlevel.start_thread_soon(work, release, "dayfly call")
+    except RuntimeError:  # The system has no thread left.
+        calls.release()
+        raise
+    return await caller
 
 
 def in_loop(call: Callable[[], None]) -> None:

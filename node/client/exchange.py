@@ -6,6 +6,8 @@ A request is in one of three phases, which differ in what a silent node costs:
 - After it is sent, it leaves that node only with `Repeat.ANY_TIME`, because a frozen node may run the request
   when it thaws. Any other request waits `timeout_s`, so it makes sure beforehand that the node answers.
 - While its body is read, the same holds until the caller asks to `wait_patiently`.
+
+In each phase, a cancellation resets the connection, and nothing more is sent.
 """
 
 import http.client
@@ -18,7 +20,7 @@ from enum import Enum, auto
 
 import msgspec
 
-from cluster.system import NO_LINGER, tune
+from node.client.cancellation import CURRENT, CallCancelled, check_cancelled, interruptible
 from node.client.health import QUIET_S, NodeHealth
 from node.client.patient_socket import PatientSocket
 from node.client.policy import is_node_unwell
@@ -39,6 +41,9 @@ from node.http_client.errors import NodeRefused, NodeUnreachable
 # A body up to this size is sent in one write with the head.
 _JOIN_BYTES_MAX = 32 * 1024
 
+# A request that cannot move once it is sent may wait this share of its timeout for the probes on a slow link.
+_PROBE_SHARE = 0.25
+
 
 class Repeat(Enum):
     """When a request that may have arrived can be sent again."""
@@ -49,7 +54,11 @@ class Repeat(Enum):
 
 
 class Request(msgspec.Struct, frozen=True):
-    """A request that `is_long`, such as a watch or a transfer, neither waits for others nor delays them."""
+    """A request that `is_long`, such as a transfer, neither waits for others nor delays them.
+
+    One that also `is_stream` does so until its response begins. Until then it counts towards the node's limit
+    on connections from one address, which a hundred watches that start together would exceed.
+    """
 
     method: str
     path: str
@@ -57,6 +66,7 @@ class Request(msgspec.Struct, frozen=True):
     headers: Mapping[str, str]
     repeat: Repeat
     is_long: bool = False
+    is_stream: bool = False
 
 
 class NodeLost(NodeSilent):
@@ -92,6 +102,7 @@ class Exchange(msgspec.Struct, kw_only=True):
     @contextmanager
     def open(self) -> Generator[NodeResponse]:
         """Yield the response once its head has arrived. Raises NodeRefused, NodeUnreachable or BadOption."""
+        check_cancelled()
         try:
             response = self._begin()
             try:
@@ -101,7 +112,15 @@ class Exchange(msgspec.Struct, kw_only=True):
                     self._may_keep = False
                     # A healthy node also ends a long response, if it lacks a file's bytes or is read slowly.
                     if not self.request.is_long:
-                        self._note_failure()
+                        self._note_failure("its response broke off")
+        except CallCancelled:
+            is_unanswered = self._response is None
+            self._may_keep = False
+            self._release()
+            if is_unanswered:
+                # Without this probe, a program whose deadlines are short would never leave a silent node.
+                self.health.is_lost(self.address, self.addresses)
+            raise
         finally:
             self._release()
 
@@ -109,14 +128,19 @@ class Exchange(msgspec.Struct, kw_only=True):
         try:
             self._wait_for_turn()
             if self.request.repeat is not Repeat.ANY_TIME:
-                self._leave_if_lost()
+                self._leave_if_lost(_PROBE_SHARE * self.timeout_s)
             response = self._respond()
-        except NodeUnreachable:
+        except NodeUnreachable as error:
             self._may_keep = False
-            self._note_failure()
+            self._note_failure(str(error))
             raise
         except NodeRefused as refused:
-            self.health.answered(self.address, refused.code if is_node_unwell(refused) else self.trouble)
+            if not is_node_unwell(refused):
+                self.health.answered(self.address, self.trouble)
+            elif refused.code:
+                self.health.answered(self.address, refused.code)
+            else:  # A proxy has answered for a node that is gone.
+                self.health.failed(self.address, f"HTTP status {refused.status}")
             raise
         finally:
             self._end_turn()
@@ -124,17 +148,18 @@ class Exchange(msgspec.Struct, kw_only=True):
         return response
 
     def _wait_for_turn(self) -> None:
-        if self.request.is_long:
+        if self.request.is_long and not self.request.is_stream:
             return
         self._turn = threading.Event()
         self.pool.enqueue(self.address, self._turn)
         began_s = time.monotonic()
         while not self._turn.is_set():
-            has_turn = self._turn.wait(min(QUIET_S, self.timeout_s))
+            with interruptible(self._turn.set):
+                has_turn = self._turn.wait(min(QUIET_S, self.timeout_s))
             self._leave_if_lost()
             silent_s = min(time.monotonic() - began_s, self.health.silent_s(self.address))
             if not has_turn and silent_s >= self.timeout_s:
-                raise NodeSilent(f"no node answers at {self.address.node} (timed out)")
+                raise NodeSilent(f"no node answers at {self.address.label} (timed out)")
 
     def _end_turn(self) -> None:
         if self._turn is not None:
@@ -170,9 +195,16 @@ class Exchange(msgspec.Struct, kw_only=True):
     def _connect(self) -> Connection:
         """Return a new connection. A connect cannot be resumed, so a slow node gets ever longer attempts."""
         deadline_s = time.monotonic() + self.timeout_s
-        limit_s = min(QUIET_S, self.timeout_s) if len(self.addresses) > 1 else self.timeout_s
+        limit_s = self.timeout_s
+        resolver = self.health.resolver
+        # Only between two attempts can the request go to another node, or notice a cancellation.
+        if len(resolver.expand(self.addresses)) > 1 or CURRENT.get() is not None:
+            limit_s = min(QUIET_S, self.timeout_s)
         while True:
-            opened = self.address.connection(limit_s)
+            check_cancelled()
+            opened = self.address.connection(limit_s)  # A BadOption goes before a failed lookup.
+            if (dialled := resolver.to_dial(self.address)) is not self.address:
+                opened = dialled.connection(limit_s)
             began_s = time.monotonic()
             try:
                 connect(self.address, opened)
@@ -222,16 +254,15 @@ class Exchange(msgspec.Struct, kw_only=True):
             self._leave_if_lost()
         self._end_turn()  # The request has turned out to be a long one.
 
-    def _leave_if_lost(self) -> None:
-        if self.health.is_lost(self.address, self.addresses):
-            self._note_failure()
+    def _leave_if_lost(self, wait_s: float = 0.0) -> None:
+        if self.health.is_lost(self.address, self.addresses, wait_s):
+            self.pool.discard(self.address)
             if self._connection is not None:
-                # A reset ends the retransmissions, and tells a node that thaws to skip the request.
-                tune(self._connection.sock.plain, socket.SOL_SOCKET, "SO_LINGER", NO_LINGER)
-            raise NodeLost(f"no node answers at {self.address.node} (it has failed a probe)")
+                self._connection.sock.abandon()
+            raise NodeLost(f"no node answers at {self.address.label} (it has failed a probe)")
 
-    def _note_failure(self) -> None:
-        self.health.failed(self.address)
+    def _note_failure(self, why: str) -> None:
+        self.health.failed(self.address, why)
         self.pool.discard(self.address)
 
     def _release(self) -> None:

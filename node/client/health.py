@@ -6,6 +6,11 @@ just come back needs a moment to fetch what it has missed.
 
 A probe is `GET /readyz` on a connection and in a thread of its own. A node has at most one probe at a time.
 Only calls start probes, so an unused client has no threads. A client with one address never probes.
+
+On a slow link, a probe outlasts its caller's wait, and its result serves the next caller. Whether a probe is
+late is judged by the probes of the other nodes, so no constant has to fit both a LAN and a satellite.
+
+Each address of a host name counts as a node. The methods take lists of names, and expand them.
 """
 
 import http.client
@@ -13,20 +18,28 @@ import math
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Collection, Generator, Sequence
+from contextlib import closing, contextmanager
 from enum import IntEnum, auto
 
 import msgspec
 
+from node.client.log import log_change
 from node.client.request import BadOption, NodeAddress, connect, send_unchecked, trouble_in
-from node.http_client.errors import NodeUnreachable
+from node.client.resolver import Resolver
+from node.http_client.errors import CATCHING_UP, NodeUnreachable
 
 # A node that leaves a request unanswered for this long gets a probe.
 QUIET_S = 2.0
 
 # How long a caller waits for a probe. TCP repeats a lost SYN after one second.
 PROBE_S = 1.5
+
+# How long a probe waits for each of its round trips, of which HTTPS needs three.
+PROBE_STEP_S = 5.0
+
+# A probe is late once it has taken this many times as long as that of another node.
+_LATE_FACTOR = 2
 
 # The other nodes are probed only if the quiet node takes longer than this.
 _HEAD_START_S = 0.3
@@ -36,6 +49,8 @@ _FRESH_S = 1.0
 
 # The least time between two probes of a node that is not well.
 RECHECK_S = 2.0
+
+_SILENT = "it has not answered a probe in time"
 
 
 class State(IntEnum):
@@ -52,7 +67,10 @@ class _Known(msgspec.Struct):
     judged_s: float = -math.inf
     heard_s: float = -math.inf
     lost_s: float = -math.inf  # when `is_lost` last found it lost; reset by any answer
+    doubted_s: float = math.inf  # when the first probe since its last answer began
+    probe_took_s: float = 0.0  # the duration of its last answered probe
     is_probed: bool = False
+    logged: State = State.WELL
 
     def set(self, state: State) -> None:
         self.state = state
@@ -62,6 +80,7 @@ class _Known(msgspec.Struct):
         else:
             self.heard_s = self.judged_s
             self.lost_s = -math.inf
+            self.doubted_s = math.inf
 
     def rank(self) -> tuple[State, float]:
         """Return the key to sort by. Failed nodes take turns."""
@@ -74,39 +93,70 @@ class NodeHealth:
     def __init__(self) -> None:
         self._known = defaultdict[str, _Known](_Known)
         self._changed = threading.Condition()
+        self._unlogged = list[tuple[NodeAddress, str]]()
+        self.resolver = Resolver()
+
+    def candidates(self, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
+        """Return the expanded addresses in the given order. This may wait for a lookup of the first."""
+        self.resolver.prepare(addresses[0])
+        return self.resolver.expand(addresses)
 
     def order(self, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
-        """Return the addresses, best first, without waiting. Start the probes that are due."""
-        if len(addresses) == 1:
-            return list(addresses)
+        """Return the expanded addresses, best first, without waiting. Start the probes that are due."""
+        expanded = self.resolver.expand(addresses)
+        if len(expanded) == 1:
+            return expanded
         with self._changed:
-            self._recheck(addresses)
-            return sorted(addresses, key=lambda address: self._known[address.node].rank())
+            self._recheck(expanded)
+            return sorted(expanded, key=lambda address: self._known[address.label].rank())
+
+    def best(
+        self, addresses: Sequence[NodeAddress], tried: Collection[NodeAddress] = (), *, in_order: bool = False
+    ) -> NodeAddress | None:
+        """Return the best address that was not tried, or with `in_order` the first. This may wait for DNS."""
+        if tried and all(each in tried for each in self.resolver.expand(addresses)):
+            self.resolver.wait(addresses, PROBE_S)
+        while True:
+            ranked = self.resolver.expand(addresses) if in_order else self.order(addresses)
+            best = next((each for each in ranked if each not in tried), None)
+            if best is None or not self.resolver.prepare(best):
+                return best
 
     def answered(self, address: NodeAddress, trouble: str) -> None:
         """Note a response. `trouble` is what the node has said about itself; empty if it is well."""
-        self._set(address, State.TROUBLED if trouble else State.WELL)
+        with self._changing():
+            self._set(address, State.TROUBLED if trouble else State.WELL, trouble)
 
-    def failed(self, address: NodeAddress) -> None:
-        self._set(address, State.FAILED)
+    def failed(self, address: NodeAddress, why: str = "it has not completed a request") -> None:
+        with self._changing():
+            self._set(address, State.FAILED, why)
+
+    def probe_soon(self, address: NodeAddress) -> None:
+        with self._changed:
+            self._start_probes([address])
+
+    def state(self, address: NodeAddress) -> State:
+        with self._changed:
+            return self._known[address.label].state
 
     def silent_s(self, address: NodeAddress) -> float:
         """Return the time since the node last answered any request; infinity if it has failed since."""
         with self._changed:
-            return time.monotonic() - self._known[address.node].heard_s
+            return time.monotonic() - self._known[address.label].heard_s
 
-    def is_lost(self, address: NodeAddress, addresses: Sequence[NodeAddress]) -> bool:
-        """Return whether this node fails a probe while another answers. This takes at most `PROBE_S`.
+    def is_lost(self, address: NodeAddress, addresses: Sequence[NodeAddress], wait_s: float = 0.0) -> bool:
+        """Return whether this node fails a probe while another answers.
 
+        This takes at most `PROBE_S`, or `wait_s` if that is longer and the probes have not decided yet.
         If all are silent, the cause may be the client's own network, and leaving the node would not help.
         """
-        others = [each for each in addresses if each.node != address.node]
+        others = self._others(address, addresses)
         if not others or self.silent_s(address) < _FRESH_S:
             return False
         began_s = time.monotonic()
 
         def has_answered(each: NodeAddress) -> bool:
-            return self._known[each.node].heard_s >= began_s
+            return self._known[each.label].heard_s >= began_s
 
         def is_decided() -> bool:
             if has_answered(address):
@@ -115,8 +165,8 @@ class NodeHealth:
                 return False
             return any(map(has_answered, others)) or not any(map(self._is_probed, others))
 
-        with self._changed:
-            known = self._known[address.node]
+        with self._changing():
+            known = self._known[address.label]
             if began_s - known.lost_s < QUIET_S:  # Another thread has just found out.
                 return True
             self._start_probes([address])
@@ -125,100 +175,151 @@ class NodeHealth:
                 return False
             self._start_probes(others)
             self._changed.wait_for(is_decided, began_s + PROBE_S - time.monotonic())
-            if has_answered(address) or not any(map(has_answered, others)):
+            self._changed.wait_for(
+                lambda: is_decided() or self._is_outrun(address, others), began_s + wait_s - time.monotonic()
+            )
+            if has_answered(address) or not self._is_outrun(address, others):
                 return False
             # The request must not move to a node that is just as silent.
             if time.monotonic() - began_s > _HEAD_START_S:
-                self._fail_unanswered(others, began_s)
+                self._fail_unanswered(others, known.doubted_s)
+            self._set(address, State.FAILED, _SILENT)
             known.lost_s = time.monotonic()
             return True
 
     def has_better(self, address: NodeAddress, addresses: Sequence[NodeAddress]) -> bool:
-        """Return whether another node is well now. This takes at most `PROBE_S`.
+        """Return whether another node is well now. On a fast link, this takes at most `PROBE_S`.
 
         It does not wait for nodes that are known to be unwell, so the last survivor serves without delay.
         """
-        others = [each for each in addresses if each.node != address.node]
+        others = self._others(address, addresses)
         began_s = time.monotonic()
 
         def is_well(each: NodeAddress) -> bool:
-            known = self._known[each.node]
+            known = self._known[each.label]
             return known.state <= State.RECOVERING and known.heard_s >= began_s
 
-        with self._changed:
+        def have_ended() -> bool:
+            return not any(map(self._is_probed, hopeful))
+
+        with self._changing():
             self._recheck(others)
-            hopeful = [each for each in others if self._known[each.node].state <= State.RECOVERING]
+            hopeful = [each for each in others if self._known[each.label].state <= State.RECOVERING]
             self._start_probes(hopeful)
-            if not self._changed.wait_for(lambda: not any(map(self._is_probed, hopeful)), PROBE_S):
+            if not self._changed.wait_for(have_ended, _HEAD_START_S):
+                # This node answers, so its probe shows how slow the link is.
+                self._start_probes([address])
+                self._changed.wait_for(lambda: have_ended() or not self._is_probed(address), 3 * PROBE_STEP_S)
+                wait_s = max(PROBE_S, _LATE_FACTOR * self._known[address.label].probe_took_s)
+                self._changed.wait_for(have_ended, began_s + wait_s - time.monotonic())
                 self._fail_unanswered(hopeful, began_s)
             return any(map(is_well, hopeful))
 
     def check_best(self, addresses: Sequence[NodeAddress]) -> None:
         """Probe the best node, and bring `order` up to date. This is for work that cannot move once begun."""
-        best = self.order(addresses)[0]
-        if self.is_lost(best, addresses):
-            self.failed(best)
-        elif self._is_troubled(best):
+        best = self.best(addresses)
+        assert best is not None
+        if not self.is_lost(best, addresses) and self.state(best) is State.TROUBLED:
             self.has_better(best, addresses)
 
-    def _is_troubled(self, address: NodeAddress) -> bool:
-        with self._changed:
-            return self._known[address.node].state is State.TROUBLED
+    def _others(self, address: NodeAddress, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
+        return [each for each in self.resolver.expand(addresses) if each.label != address.label]
 
-    def _set(self, address: NodeAddress, state: State) -> None:
+    def _is_outrun(self, address: NodeAddress, others: Sequence[NodeAddress]) -> bool:
+        """Return whether the node's probe has failed or is late, and another node has answered meanwhile."""
+        known = self._known[address.label]
+        for each in others:
+            other = self._known[each.label]
+            is_late = time.monotonic() - known.doubted_s >= _LATE_FACTOR * other.probe_took_s
+            if other.heard_s >= known.doubted_s and (is_late or not known.is_probed):
+                return True
+        return False
+
+    @contextmanager
+    def _changing(self) -> Generator[None]:
+        """Hold the lock, and log the changes afterwards: a handler may block, or use this client."""
         with self._changed:
-            self._known[address.node].set(state)
+            yield
+            changes = self._unlogged
+            self._unlogged = []
+        for address, problem in changes:
+            log_change(address, problem)
+
+    def _set(self, address: NodeAddress, state: State, why: str) -> None:
+        known = self._known[address.label]
+        known.set(state)
+        if state is State.FAILED:
+            self.resolver.refresh(address)
+        if state not in (known.logged, State.RECOVERING):
+            known.logged = state
+            problems = {State.FAILED: f"has failed: {why}", State.TROUBLED: f"is unhealthy: {why}"}
+            self._unlogged.append((address, problems.get(state, "")))
 
     def _is_probed(self, address: NodeAddress) -> bool:
-        return self._known[address.node].is_probed
+        return self._known[address.label].is_probed
 
     def _fail_unanswered(self, addresses: Sequence[NodeAddress], since_s: float) -> None:
         for address in addresses:
-            known = self._known[address.node]
+            known = self._known[address.label]
             if known.is_probed and known.heard_s < since_s:
-                known.set(State.FAILED)
+                self._set(address, State.FAILED, _SILENT)
 
     def _recheck(self, addresses: Sequence[NodeAddress]) -> None:
         for address in addresses:
-            known = self._known[address.node]
+            known = self._known[address.label]
             if known.state is not State.WELL and time.monotonic() - known.judged_s >= RECHECK_S:
                 self._start_probes([address])
 
     def _start_probes(self, addresses: Sequence[NodeAddress]) -> None:
         for address in addresses:
-            if self._is_probed(address):
+            known = self._known[address.label]
+            known.doubted_s = min(known.doubted_s, time.monotonic())
+            if known.is_probed:
                 continue
             try:
                 threading.Thread(target=self._probe, args=[address], name="dayfly-probe", daemon=True).start()
             except RuntimeError:  # Python starts no thread while it exits, and `atexit` may still post.
                 return
-            self._known[address.node].is_probed = True  # The thread cannot end before we release the lock.
+            known.is_probed = True  # The thread cannot end before we release the lock.
 
     def _probe(self, address: NodeAddress) -> None:
+        began_s = time.monotonic()
         state = State.FAILED
+        why = _SILENT
         try:
-            state = _probed_state(address)
+            state, why = _probed_state(address)
         finally:
-            with self._changed:
-                known = self._known[address.node]
+            with self._changing():
+                known = self._known[address.label]
                 if state is State.WELL and known.state > State.RECOVERING:
                     state = State.RECOVERING
-                known.set(state)
+                if state is not State.FAILED:
+                    known.probe_took_s = time.monotonic() - began_s
+                # An answer to a request is newer than the failure of a probe that began before it.
+                if state is not State.FAILED or known.heard_s < began_s:
+                    self._set(address, state, why)
                 known.is_probed = False
                 self._changed.notify_all()
 
 
-def _probed_state(address: NodeAddress) -> State:
+def _probed_state(address: NodeAddress) -> tuple[State, str]:
+    """Probe a node. Return its state, and the reason unless it is well."""
     try:
-        with closing(address.connection(PROBE_S)) as connection:
+        with closing(address.connection(max(PROBE_S, PROBE_STEP_S))) as connection:
             connect(address, connection)
             with send_unchecked(
                 address, connection, "GET", "/readyz", None, {"prefer": "health"}
             ) as response:
                 text = response.read(4096)
-    except (NodeUnreachable, BadOption, OSError, http.client.HTTPException):
-        return State.FAILED
-    if text.startswith(b"catching up") or b"posts are refused" in text or trouble_in(response):
-        return State.TROUBLED
+    except BadOption:
+        return State.FAILED, "its address, the credentials or the file of certificates cannot be used"
+    except (NodeUnreachable, OSError, http.client.HTTPException) as error:
+        return State.FAILED, str(error)
+    if text.startswith(b"catching up"):
+        return State.TROUBLED, CATCHING_UP
+    if trouble_in(response) or b"posts are refused" in text:
+        return State.TROUBLED, trouble_in(response) or "posts are refused"
     # A proxy answers 5xx for a node that is gone. Its 4xx only means that it hides this route.
-    return State.FAILED if response.status >= 500 else State.WELL
+    if response.status >= 500:
+        return State.FAILED, f"HTTP status {response.status}"
+    return State.WELL, ""

@@ -7,8 +7,11 @@ import io
 import socket
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
+from cluster.system import NO_LINGER, tune
+from node.client.cancellation import interruptible
 from node.client.health import QUIET_S
 
 
@@ -51,6 +54,16 @@ class PatientSocket:
     def close(self) -> None:
         self.plain.close()
 
+    def abandon(self) -> None:
+        """End a read in any thread, and make `close` reset the connection.
+
+        A reset ends the retransmissions, and tells a node that thaws to skip the request.
+        """
+        tune(self.plain, socket.SOL_SOCKET, "SO_LINGER", NO_LINGER)
+        with suppress(OSError):  # It is closed already.
+            # `SSLSocket.shutdown` would drop the TLS state, which the other thread still uses.
+            socket.socket.shutdown(self.plain, socket.SHUT_RD)
+
     def patiently(self, transfer: Callable[[memoryview], int], buffer: memoryview) -> int:
         """Call `send` or `recv_into` of the plain socket until it succeeds. Raises TimeoutError."""
         deadline_s = time.monotonic() + self._timeout_s
@@ -60,7 +73,8 @@ class PatientSocket:
             if self.plain.gettimeout() != wait_s:
                 self.plain.settimeout(wait_s)
             try:
-                return transfer(buffer)
+                with interruptible(self.abandon):
+                    return transfer(buffer)
             except TimeoutError as error:
                 # With an error number, it is the system that has given up on the connection.
                 if error.errno is not None or wait_s == left_s:

@@ -94,6 +94,8 @@ def _patience_needed(error: RequestError, is_file: bool) -> Patience | None:
         return Patience.RATE_LIMIT
     if is_file and error.status == 507:  # Each attempt would send the whole file to a full disk again.
         return Patience.ENDLESS
+    if error.subcode == "counted":  # The report has had its effect, and only its saving waits for the disk.
+        return Patience.ENDLESS
     passing_codes = ("busy", "wrong-clock", "no-source", "upload-offset")
     if error.is_uncertain or error.status == 408 or error.code in passing_codes:
         return Patience.OUTAGE

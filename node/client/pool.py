@@ -69,7 +69,7 @@ class ConnectionPool:
     def enqueue(self, address: NodeAddress, turn: threading.Event) -> None:
         """Set `turn` as soon as a request may run. Unlike a semaphore, a queue lets no thread starve."""
         with self._lock:
-            queue = self._queues[address.node]
+            queue = self._queues[address.label]
             queue.append(turn)
             if len(queue) <= CONNECTIONS_MAX:
                 turn.set()
@@ -77,7 +77,7 @@ class ConnectionPool:
     def dequeue(self, address: NodeAddress, turn: threading.Event) -> None:
         """Make room for the next request. This does nothing if `turn` is not in the queue."""
         with self._lock:
-            queue = self._queues[address.node]
+            queue = self._queues[address.label]
             if turn in queue:
                 queue.remove(turn)
                 if len(queue) >= CONNECTIONS_MAX:

@@ -4,6 +4,9 @@ The thread puts a batch into a slot, where it stays until the program takes it. 
 Ctrl-C only ends the wait for the slot, so it loses nothing. The thread reads on only when the slot is empty
 and somebody asks, so a slow program slows down its node and needs no more memory.
 
+A `DayflyError` takes the place of one batch, and the next request starts a new iterator. Any other error
+closes the prefetch.
+
 The child of a fork has its own thread and iterator. On a shared connection, each process would miss records.
 """
 
@@ -16,6 +19,8 @@ from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import closing, contextmanager, suppress
 from typing import Generic, TypeVar
+
+from node.http_client.errors import DayflyError
 
 # Windows does not interrupt a wait for Ctrl-C, so no single wait is longer than this.
 WAIT_SLICE_S = 0.5
@@ -31,7 +36,7 @@ class Prefetch(Generic[_T]):
     """Reads `batches()` in a daemon thread, which starts at the first `poll`.
 
     Args:
-        batches: called once in each process. Its iterator continues after the last batch of the one before.
+        batches: called in each process, and after an error. Its iterator continues after the last batch.
         interrupt: makes the iterator end soon. `close` calls it, from any thread.
     """
 
@@ -60,9 +65,9 @@ class Prefetch(Generic[_T]):
         self._wake()
 
     def poll(self) -> bool:
-        """Return whether a batch or the end has come. If not, have the thread read on."""
+        """Return whether a batch, an error or the end has come. If not, have the thread read on."""
         # This is read first, so that no batch overtakes a call that was queued before it.
-        has_come = self._slot is not None or self._is_closed
+        has_come = self._slot is not None or self._error is not None or self._is_closed
         while self._calls:
             self._calls.popleft()()
         if has_come:
@@ -100,10 +105,12 @@ class Prefetch(Generic[_T]):
 
     def take(self, into: deque[_T]) -> bool:
         """Move the batch to `into`, or return False at the end. Raises the iterator's error, once."""
+        error = self._error
+        if error is not None:
+            self._is_wanted = False
+            self._error = None
+            raise error
         if self._is_closed:
-            error, self._error = self._error, None
-            if error is not None:
-                raise error
             return False
         if self._slot is not None:
             self._is_wanted = False
@@ -125,16 +132,25 @@ class Prefetch(Generic[_T]):
         if self._readers.setdefault(os.getpid(), thread) is not thread:
             return
         try:
-            with closing(self._batches()) as batches:
-                while not self._is_closed:
-                    self._requests.get()
-                    if self._slot is None and self._is_wanted:
-                        self._slot = next(batches)
-                    self._wake()
+            while not self._is_closed:
+                self._read_until_error()
         except BaseException as error:
             if not self._is_closed and not isinstance(error, StopIteration):
                 self._error = error
             self.close()
+
+    def _read_until_error(self) -> None:
+        try:
+            with closing(self._batches()) as batches:
+                while not self._is_closed:
+                    self._requests.get()
+                    if self._slot is None and self._error is None and self._is_wanted:
+                        self._slot = next(batches)
+                    self._wake()
+        except DayflyError as error:
+            if not self._is_closed:
+                self._error = error
+            self._wake()
 
     def _wake(self) -> None:
         for wake in self._wakers.copy():

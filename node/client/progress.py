@@ -200,9 +200,9 @@ class NodeChoice:
         node: index of the current node.
     """
 
-    def __init__(self, count: int, rng: Random) -> None:
+    def __init__(self, nodes: Sequence[str], rng: Random) -> None:
         self.node = 0
-        self._count = count
+        self._nodes = list(nodes)
         self._rng = rng
         self._tried = set[int]()
         self._failures = 0
@@ -211,8 +211,19 @@ class NodeChoice:
 
     @property
     def given_up(self) -> bool:
-        """All nodes have failed, and none has ever answered."""
-        return not self._answered and self._failures >= self._count
+        """A round has just ended in which all nodes failed, and none has ever answered."""
+        return not self._answered and self._failures > 0 and not self._tried
+
+    @property
+    def has_untried(self) -> bool:
+        """Whether this round has another node after the current one."""
+        return len(self._tried) + 1 < len(self._nodes)
+
+    def set_nodes(self, nodes: Sequence[str]) -> None:
+        """Begin a round with these URLs. A name stands once for each of its addresses."""
+        self.node = 0
+        self._nodes = list(nodes)
+        self._tried.clear()
 
     def prefer(self, order: Iterable[int]) -> None:
         """Move to the first node in `order` that has not failed in this round."""
@@ -231,11 +242,11 @@ class NodeChoice:
     def failed(self) -> float:
         """Move to the next node, and return the backoff in seconds."""
         self._tried.add(self.node)
-        if len(self._tried) == self._count:
+        if len(self._tried) == len(self._nodes):
             self._tried.clear()
-        self.prefer(range(self._count))
+        self.prefer(range(len(self._nodes)))
         self._failures += 1
-        rounds = self._failures // self._count
+        rounds = self._failures // len(self._nodes)
         # No pause until every node has failed once.
         if not rounds:
             return 0.0
@@ -246,8 +257,7 @@ class StreamPosition(NodeChoice):
     """Also chooses the cursor, and drops repeats. Raises ValueError if `resume` is damaged."""
 
     def __init__(self, nodes: Sequence[str], since: str, resume: WatchState | None, rng: Random) -> None:
-        super().__init__(len(nodes), rng)
-        self._nodes = list(nodes)
+        super().__init__(nodes, rng)
         self._since = since
         self._cursors: dict[str, str] = {}
         self.checkpoint = "" if resume is None else resume.checkpoint
@@ -346,9 +356,13 @@ class Progress:
 
     def state(self) -> WatchState:
         earlier = tuple(block for _, block in self._blocks)
-        state = WatchState(
-            dict(self._cursors), self._seen.save(), self._old_until_ms, earlier, self._checkpoint
+        return replace(
+            self.position(), seen=self._seen.save(), old_until_ms=self._old_until_ms, earlier=earlier
         )
+
+    def position(self) -> WatchState:
+        """Return the state without what only prevents repeats."""
+        state = WatchState(dict(self._cursors), checkpoint=self._checkpoint)
         if self._start is not None and not state.cursors:
             return replace(state, since=self._start.since, called_ms=self._start.called_ms)
         return state

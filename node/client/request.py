@@ -7,7 +7,7 @@ import socket
 import ssl
 from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
 from typing import TypeVar
@@ -18,7 +18,7 @@ import msgspec
 from cluster.address import is_loopback
 from node.client.trust import shared_context, trust_version
 from node.http_client.connection import basic_auth, http_connection
-from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.errors import DayflyError, NodeRefused, NodeUnreachable
 from node.http_client.retry_after import asked_pause_s
 from node.http_client.untrusted import why_untrusted
 from node.settings.values import secret_text
@@ -52,7 +52,7 @@ def node_url(text: str) -> str:
     return f"http://{text}" if has_port else f"http://{text}:{PORT_DEFAULT}"
 
 
-class BadOption(ValueError):
+class BadOption(DayflyError, ValueError):
     """An address, a login or another argument cannot be used. The message never shows a secret."""
 
 
@@ -73,12 +73,19 @@ class NodeAddress:
         user: `name:password` or `name:file:PATH`; empty to log in without a password.
         token: a bearer token or `file:PATH`; empty to log in without a token.
         ca: PEM file with the certificates to trust; None to trust those of the system.
+        ip: which of the host's several IP addresses to connect to; empty for the first that answers.
     """
 
     node: str
     user: str = ""
     token: str = ""
     ca: Path | None = None
+    ip: str = field(default="", kw_only=True)
+
+    @property
+    def label(self) -> str:
+        """The URL, with the IP address if one is chosen."""
+        return f"{self.node} [{self.ip}]" if self.ip else self.node
 
     def connection(self, timeout_s: float = RESPONSE_TIMEOUT_S) -> http.client.HTTPConnection:
         """Return an unopened connection. Raises BadOption for a bad URL, credential or CA file."""
@@ -103,7 +110,7 @@ class NodeAddress:
             context = shared_context(self.ca) if url.scheme == "https" else None
         except ValueError as error:
             raise BadOption(f"--ca: {error}") from None
-        return http_connection(url, timeout_s, context)
+        return http_connection(url, timeout_s, context, self.ip)
 
     def trust(self) -> Hashable:
         """Return a value that changes when the certificates to trust do."""
@@ -232,13 +239,13 @@ def connect(address: NodeAddress, connection: http.client.HTTPConnection) -> soc
         connection.connect()
         return connection.sock
     except ssl.SSLCertVerificationError as error:
-        why = f"the certificate of {address.node} is not trusted ({why_untrusted(error)})"
+        why = f"the certificate of {address.label} is not trusted ({why_untrusted(error)})"
         raise NodeUnreachable(f"{why}; name a file with trusted certificates in --ca") from None
     except ssl.SSLError:
         why = f"{address.node} does not answer in HTTPS; if it uses plain HTTP, write http:// in the address"
         raise NodeUnreachable(why) from None
     except OSError as error:
-        raise _no_answer(address, error) from None
+        raise no_answer(address, error) from None
 
 
 def send(
@@ -276,7 +283,7 @@ def send_unchecked(
             connection.request(method, path, body, headers)
         return connection.getresponse()
     except (OSError, http.client.HTTPException) as error:
-        raise _no_answer(address, error) from None
+        raise no_answer(address, error) from None
 
 
 def reconnect_as_local(connection: http.client.HTTPConnection) -> bool:
@@ -296,10 +303,10 @@ def reconnect_as_local(connection: http.client.HTTPConnection) -> bool:
     return True
 
 
-def _no_answer(address: NodeAddress, error: Exception) -> NodeUnreachable:
+def no_answer(address: NodeAddress, error: Exception) -> NodeUnreachable:
     why = getattr(error, "strerror", None) or error
     kind = NodeSilent if isinstance(error, TimeoutError) else NodeUnreachable
-    return kind(f"no node answers at {address.node} ({why}); start one with: dayfly up")
+    return kind(f"no node answers at {address.label} ({why}); start one with: dayfly up")
 
 
 def trouble_in(response: http.client.HTTPResponse) -> str:
@@ -318,7 +325,7 @@ def refusal_of(address: NodeAddress, response: http.client.HTTPResponse) -> Node
     except (ValueError, KeyError, TypeError, RecursionError):
         return NodeRefused(response.status, pause_s=asked_pause_s(response))
     except (OSError, http.client.HTTPException) as error:
-        raise _no_answer(address, error) from None
+        raise no_answer(address, error) from None
 
 
 def lines(read: Callable[[int], bytes]) -> Iterator[list[bytes]]:

@@ -3,6 +3,7 @@
 import os
 import socket
 import threading
+import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import TypeVar
@@ -30,19 +31,29 @@ class Streams:
     """Opens the streams of one watch. One thread uses it, and any thread may `close` it.
 
     Attributes:
-        report, is_silent: see `Watch`.
+        report, is_silent: see `Watch`. The sentence is empty if an error tells the program instead.
     """
 
     def __init__(
-        self, addresses: Sequence[NodeAddress], transport: Transport, timeout_s: float, choice: NodeChoice
+        self,
+        addresses: Sequence[NodeAddress],
+        transport: Transport,
+        timeout_s: float,
+        choice: NodeChoice,
+        *,
+        wait_for_node: bool,
     ) -> None:
         self.choice = choice
         self.report: Callable[[str], None] = lambda sentence: None
         self.is_silent = False
         self._addresses = addresses
+        self._candidates = list[NodeAddress]()  # the expanded addresses, which `choice.node` indexes
+        self._wait_for_node = wait_for_node
+        self._retry_at_s = 0.0
         self._transport = transport
         self._timeout_s = timeout_s
         self._answered = False  # whether the current node has answered
+        self._trouble = ""  # what the current node last said about itself
         self._closed = threading.Event()
         self._socket: socket.socket | None = None
         self._socket_pid = 0  # The child of a fork must not cut the connection of its parent.
@@ -50,14 +61,24 @@ class Streams:
 
     @property
     def _address(self) -> NodeAddress:
-        return self._addresses[self.choice.node]
+        return self._candidates[self.choice.node]
 
     def follow(self, session: Callable[[], Iterator[_T]]) -> Generator[_T]:
-        """Yield from `session`, which calls `get` and `stream`. When it ends, repeat it on the next node."""
+        """Yield from `session`, which calls `get` and `stream`. When it ends, repeat it on the next node.
+
+        After an error, this can be called again. The backoff goes on, so such a loop floods no node.
+        """
+        try:
+            yield from self._follow(session)
+        except Exception:
+            self.is_silent = True
+            self.report("")
+            raise
+
+    def _follow(self, session: Callable[[], Iterator[_T]]) -> Generator[_T]:
         addresses = self._addresses
-        while not self._closed.is_set():
-            order = self._transport.health.order(addresses)
-            self.choice.prefer(node for best in order for node, each in enumerate(addresses) if each == best)
+        while not self._closed.wait(max(self._retry_at_s - time.monotonic(), 0)):
+            self._choose_node()
             self._answered = False
             reason = ""
             asked_s = 0.0
@@ -65,14 +86,17 @@ class Streams:
             try:
                 yield from session()
             except (NodeRefused, NodeUnreachable) as error:
-                if decide(error, Patience.ENDLESS, has_next=len(addresses) > 1) is Step.RAISE:
+                has_next = len(addresses) > 1 or self.choice.has_untried
+                if decide(error, Patience.ENDLESS, has_next=has_next) is Step.RAISE:
+                    self._back_off()
                     raise
                 reason = str(error)
                 if isinstance(error, NodeRefused) and error.code == UNREADABLE:
                     cause = f": {reason}"
-                if isinstance(error, NodeRefused) and len(addresses) == 1:
+                if isinstance(error, NodeRefused) and not has_next:
                     asked_s = error.pause_s
             except BadOption:  # It is a ValueError, but another node would not help.
+                self._back_off()
                 raise
             except ValueError as error:
                 reason = (
@@ -80,15 +104,33 @@ class Streams:
                 )
             if self._closed.is_set():
                 return
-            pause_s = self.choice.failed()
-            if self.choice.given_up:
+            health = self._transport.health
+            if self._answered and len(self._candidates) > 1:
+                health.probe_soon(self._address)  # The end of a stream does not say whether its node lives.
+            pause_s = self._back_off(asked_s)
+            gives_up = self.choice.given_up and not self._wait_for_node
+            if gives_up and health.best(addresses, self._candidates) is None:  # A name may have moved.
                 raise NodeUnreachable(reason)
             # A node also ends a stream that is read too slowly. Then it answers the next attempt.
             if pause_s and not (self._answered or self.is_silent):
                 self.is_silent = True
                 nodes = ", ".join(each.node for each in addresses)
                 self.report(f"no node answers at {nodes}{cause}; trying again")
-            self._closed.wait(max(pause_s, asked_s))
+
+    def _choose_node(self) -> None:
+        health = self._transport.health
+        health.best(self._addresses)  # This looks up a name at its first use.
+        order = health.order(self._addresses)
+        if set(order) != set(self._candidates):
+            self._candidates = order
+            self.choice.set_nodes([each.node for each in order])
+        self.choice.prefer(map(self._candidates.index, order))
+
+    def _back_off(self, asked_s: float = 0.0) -> float:
+        """Leave the current node, and return the backoff. The next attempt also waits for `asked_s`."""
+        pause_s = self.choice.failed()
+        self._retry_at_s = time.monotonic() + max(pause_s, asked_s)
+        return pause_s
 
     @contextmanager
     def get(self, path: str, headers: Mapping[str, str] = {}) -> Generator[NodeResponse]:
@@ -103,7 +145,9 @@ class Streams:
         """Yield the lines of the current node's stream, as they arrive. End if another node is better."""
         address = self._address
         path = with_query("/v1/stream", {**query, "keepalive": KEEPALIVE_S})
-        request = Request("GET", path, None, {"accept": NDJSON}, Repeat.ANY_TIME, is_long=True)
+        request = Request(
+            "GET", path, None, {"accept": NDJSON}, Repeat.ANY_TIME, is_long=True, is_stream=True
+        )
         timeout_s = min(self._timeout_s, SILENCE_S)
         with self._transport.open(
             address, request, timeout_s, self._addresses, on_socket=self._hold
@@ -111,12 +155,13 @@ class Streams:
             try:
                 self.choice.connected()
                 self._answered = True
+                self._trouble = response.trouble
                 if self.is_silent:
                     self.is_silent = False
                     self.report(f"{address.node} answers again")
                 yield from self._read(response)
             except NodeSilent:
-                self._transport.health.failed(address)
+                self._transport.health.failed(address, "its stream has fallen silent")
                 raise
             finally:
                 self._hold(None)
@@ -135,7 +180,7 @@ class Streams:
             self._socket_pid = os.getpid()
 
     def _read(self, response: NodeResponse) -> Iterator[list[bytes]]:
-        has_others = len(self._addresses) > 1
+        has_others = len(self._candidates) > 1
         for number, some in enumerate(lines(response.read_some)):
             if number == 0:
                 interval_s = decode_event(some[0]).interval_s
@@ -144,13 +189,17 @@ class Streams:
             # The search only saves decoding each record twice.
             events = [decode_event(line) for line in some if b'"keepalive"' in line]
             keepalives = [event for event in events if event.interval_s]
-            if has_others and keepalives and self._should_leave(keepalives[-1].trouble):
+            if keepalives and self._should_leave(keepalives[-1].trouble):
                 return
             yield some
 
     def _should_leave(self, trouble: str) -> bool:
+        health = self._transport.health
+        health.order(self._addresses)  # This starts the probes that notice when another node is back.
+        # A repeated "no trouble" is no news. It must not hide that the node refuses posts.
+        if trouble or self._trouble:
+            health.answered(self._address, trouble)
+        self._trouble = trouble
         if not trouble:
             return False
-        health = self._transport.health
-        health.answered(self._address, trouble)
         return health.has_better(self._address, self._addresses)

@@ -10,6 +10,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
+from node.client.cancellation import sleep
 from node.client.policy import Patience, RequestError, Step, decide, pause_s
 from node.client.request import NodeAddress, NodeResponse, NodeSilent
 from node.client.transport import Repeat, Request, Transport
@@ -93,7 +94,7 @@ class FileTransfer:
     def report(self, progress: FileProgress) -> None:
         self._reported_s = time.monotonic()
         if progress.step != "read":
-            self._furthest[self.address.node] = max(self._furthest[self.address.node], progress.done)
+            self._furthest[self.address.label] = max(self._furthest[self.address.label], progress.done)
         if self._on_progress is not None:
             self._on_progress(progress)
 
@@ -105,7 +106,8 @@ class FileTransfer:
         repeat = Repeat.ANY_TIME if method in ("GET", "HEAD") else Repeat.AFTER_FAILURE
         request = Request(method, path, body, headers, repeat, is_long=True)
         # After a redirect, the client's own nodes are no alternative.
-        addresses = self._addresses if self.address in self._addresses else [self.address]
+        is_own = bool(self.address.ip) or self.address in self._addresses
+        addresses = self._addresses if is_own else [self.address]
         with self._transport.open(self.address, request, self.timeout_s, addresses) as response:
             yield response
 
@@ -136,7 +138,9 @@ class FileTransfer:
         self._transport.health.check_best(self._addresses)
         while True:
             errors: list[RequestError] = []
-            for address in self._transport.health.order(self._addresses):
+            tried = list[NodeAddress]()
+            while address := self._transport.health.best(self._addresses, tried):
+                tried.append(address)
                 while True:
                     self.address, before = address, self._furthest.total()
                     try:
@@ -164,7 +168,7 @@ class FileTransfer:
                 raise failure
             if not busy:
                 self.outages.on_wait(failure)
-            time.sleep(min(pause_s(passing), left_s))
+            sleep(min(pause_s(passing), left_s))
 
     def _is_gone(self) -> bool:
         """Return whether the current node has stopped during work that is under way.

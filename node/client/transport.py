@@ -2,8 +2,12 @@
 
 policy     decides between raising, asking the next node and waiting
 health     remembers which nodes are well, and probes them
+resolver   finds the addresses of a name
 exchange   makes one request to one node
 pool       keeps connections
+
+The node adds `api/trouble.py`'s word on whether it is full or isolated. Watches, transfers, commands and
+bridges ask `policy.decide` too. docs/reference/failover.md has the rules.
 """
 
 import math
@@ -16,23 +20,19 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import TypeVar
 
 from cluster.pacing import LOG_EVERY_S, backoff_s
+from node.client.cancellation import sleep
 from node.client.exchange import Exchange, NodeLost
 from node.client.exchange import Repeat as Repeat
 from node.client.exchange import Request as Request
-from node.client.health import NodeHealth
+from node.client.health import NodeHealth, State
+from node.client.log import log_warning
 from node.client.policy import Patience, RequestError, Step, decide, pause_s
 from node.client.pool import ConnectionPool
-from node.client.request import PAUSE_S, NodeAddress, NodeResponse
+from node.client.request import PAUSE_S, NodeAddress, NodeResponse, NodeSilent
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.media_types import JSON
 
 _T = TypeVar("_T")
-
-
-def _log_warning(sentence: str) -> None:
-    import logging  # slow import
-
-    logging.getLogger("dayfly.client").warning(sentence)
 
 
 class Transport:
@@ -43,7 +43,7 @@ class Transport:
     """
 
     def __init__(self) -> None:
-        self.warn: Callable[[str], None] = _log_warning
+        self.warn: Callable[[str], None] = log_warning
         self._warned_s = -math.inf
         self._health = NodeHealth()
         self._open_pool()
@@ -95,7 +95,7 @@ class Transport:
                 wait_s = _wait_after_round_s([error for _, error in errors])
                 if time.monotonic() + wait_s >= deadline_s:
                     raise _combined(errors)
-                time.sleep(wait_s)
+                sleep(wait_s)
             yield response
 
     def _ask_each(
@@ -109,14 +109,13 @@ class Transport:
     ) -> NodeResponse | None:
         """Return the first good response, which `stack` closes. Add each node's failure to `errors`."""
         health = self.health
-        untried = list(addresses)
-        # A request leaves a full or isolated node once at most. That node stays in `untried`, as a reserve.
-        may_move = not in_order and len(addresses) > 1
+        tried = list[NodeAddress]()
+        # A request leaves a full or isolated node once at most. That node stays out of `tried`, as a reserve.
+        may_move = not in_order
         if may_move and request.repeat is not Repeat.ANY_TIME:
             may_move = False
             health.check_best(addresses)
-        while untried:
-            address = untried[0] if in_order else health.order(untried)[0]
+        while address := health.best(addresses, tried, in_order=in_order):
             exchange = self._exchange(address, request, timeout_s, [address] if in_order else addresses)
             with ExitStack() as attempt:
                 try:
@@ -125,20 +124,27 @@ class Transport:
                 except (NodeRefused, NodeUnreachable) as error:
                     may_repeat = request.repeat is not Repeat.NEVER or not exchange.was_sent
                     if decide(error, Patience.STARTUP, has_next=True, may_repeat=may_repeat) is Step.NEXT:
-                        errors.append((address.node, error))
-                        untried.remove(address)
+                        errors.append((address.label, error))
+                        tried.append(address)
+                        if isinstance(error, NodeSilent) and not isinstance(error, NodeLost):
+                            tried += self._failed_aliases(address, addresses)
                         continue
                     is_miss = isinstance(error, NodeRefused) and error.status in (404, 410)
-                    if not (is_miss and may_move and self._should_move(exchange, untried)):
+                    if not (is_miss and may_move and self._should_move(exchange, tried)):
                         self._warn_if_incomplete(exchange)
                         raise
                 else:
-                    if not (may_move and self._should_move(exchange, untried)):
+                    if not (may_move and self._should_move(exchange, tried)):
                         self._warn_if_incomplete(exchange)
                         stack.push(attempt.pop_all())
                         return response
             may_move = False
         return None
+
+    def _failed_aliases(self, address: NodeAddress, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
+        """Return the failed addresses of the same name. They may be one node, which gets one timeout."""
+        aliases = [each for each in self.health.resolver.expand(addresses) if each.node == address.node]
+        return [each for each in aliases if self.health.state(each) is State.FAILED]
 
     def _warn_if_incomplete(self, exchange: Exchange) -> None:
         node = exchange.address.node
@@ -149,7 +155,7 @@ class Transport:
                 cause = "has lost records to a damaged disk"
             self.warn(f"{node} {cause}, so its answer may be outdated; see dayfly status")
 
-    def _should_move(self, exchange: Exchange, untried: Sequence[NodeAddress]) -> bool:
+    def _should_move(self, exchange: Exchange, tried: Sequence[NodeAddress]) -> bool:
         """Return whether to repeat an answered request on a node that is well.
 
         A full or isolated node may lack records. An isolated node also cannot pass on what it has stored.
@@ -157,6 +163,7 @@ class Transport:
         is_read = exchange.request.method in ("GET", "HEAD")
         if not exchange.trouble or (exchange.trouble == "full" and not is_read):
             return False
+        untried = [each for each in self.health.resolver.expand(exchange.addresses) if each not in tried]
         return self.health.has_better(exchange.address, untried)
 
     def _exchange(
@@ -212,7 +219,7 @@ def keep_trying(
                 raise
             on_wait(error)
             failures += 1
-            time.sleep(min(pause_s([error], backoff_s(failures, *pauses_s)), left_s))
+            sleep(min(pause_s([error], backoff_s(failures, *pauses_s)), left_s))
 
 
 def _receive(response: NodeResponse, request: Request, timeout_s: float) -> None:

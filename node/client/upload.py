@@ -21,6 +21,7 @@ from urllib.parse import quote, urlencode
 from msgspec.structs import replace
 
 from node.client.batches import held_line, post_batch, wait_query
+from node.client.cancellation import sleep
 from node.client.encoding import attribute_headers, record_path
 from node.client.ids import default_prefix
 from node.client.local_file import BadFile, LocalFile
@@ -482,7 +483,7 @@ def wait_for_nodes(
         deadline_s = moved_s + STALL_S if wait_s is None else began_s + wait_s
         if enough or not is_spreading(file) or now_s >= deadline_s:
             return replace(file, reach=reach)
-        time.sleep(min(_POLL_S_MIN + (now_s - began_s) / 50, _POLL_S_MAX))
+        sleep(min(_POLL_S_MIN + (now_s - began_s) / 50, _POLL_S_MAX))
 
 
 def _now_ms() -> int:

@@ -53,11 +53,16 @@ class ValueWatch(BaseWatch[Change]):
     """
 
     def __init__(
-        self, addresses: Sequence[NodeAddress], prefix: str, transport: Transport, timeout_s: float
+        self,
+        addresses: Sequence[NodeAddress],
+        prefix: str,
+        transport: Transport,
+        timeout_s: float,
+        *,
+        wait_for_node: bool = False,
     ) -> None:
-        streams = Streams(
-            addresses, transport, timeout_s, NodeChoice(len(addresses), Random(secrets.randbits(64)))
-        )
+        choice = NodeChoice([each.node for each in addresses], Random(secrets.randbits(64)))
+        streams = Streams(addresses, transport, timeout_s, choice, wait_for_node=wait_for_node)
         super().__init__(streams, _Values(streams, prefix).changes)
         self._ready = deque[Change]()
         self._first_left: int | None = None  # pairs of the first pass in `_ready`; None until it has arrived

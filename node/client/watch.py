@@ -37,7 +37,8 @@ class _Reporter:
 
     def _call(self, sentence: str, is_silent: bool) -> None:
         self.is_silent = is_silent
-        self.report(sentence)
+        if sentence:
+            self.report(sentence)
 
 
 class BaseWatch(Iterator[Item]):
@@ -64,7 +65,10 @@ class BaseWatch(Iterator[Item]):
 
     @property
     def is_silent(self) -> bool:
-        """Whether no node answers any more. It changes just before each call of `report`."""
+        """Whether the watch gets nothing, because no node answers or because it has raised an error.
+
+        It changes while the watch is read: just before an error, or a call of `report`.
+        """
         return self._reporter.is_silent
 
     def __next__(self) -> Item:
@@ -104,11 +108,11 @@ class Watch(BaseWatch[ReceivedRecord]):
     """An iterator that waits for new records and returns each once. To end it, call `close` from any thread.
 
     If a node fails, the watch continues with the next. If two texts are posted under one id at the same
-    moment, the cluster keeps one, but the watch can return both. After a timeout or a caught Ctrl-C, the
-    watch goes on and has lost no record.
+    moment, the cluster keeps one, but the watch can return both. After a timeout, a caught Ctrl-C or one of
+    the errors below, the watch can be read again, and has lost no record.
 
     Raises:
-        NodeUnreachable: no node answers at the first attempt. Later, the watch never gives up.
+        NodeUnreachable: no node has answered this watch yet, and `wait_for_node` is false.
         NodeRefused: the request itself is wrong, for example its credentials.
         BadOption: an address, a password or a token cannot be used.
     """
@@ -123,12 +127,15 @@ class Watch(BaseWatch[ReceivedRecord]):
         transport: Transport | None = None,
         timeout_s: float = RESPONSE_TIMEOUT_S,
         posted: Iterable[Receipt] = (),
+        wait_for_node: bool = False,
     ) -> None:
         start = Start(since, resume, posted)
         position = StreamPosition(
             [each.node for each in addresses], start.state.since, resume, Random(secrets.randbits(64))
         )
-        streams = Streams(addresses, transport or Transport(), timeout_s, position)
+        streams = Streams(
+            addresses, transport or Transport(), timeout_s, position, wait_for_node=wait_for_node
+        )
         super().__init__(streams, partial(_deliveries, streams, position, start, prefix))
         self.ready: deque[Delivery] = deque()
         self._progress = Progress(start.state)
@@ -159,6 +166,16 @@ class Watch(BaseWatch[ReceivedRecord]):
         with self._lock:
             self._note_returned()
             return self._progress.state()
+
+    def position(self) -> WatchState:
+        """Return `state()` without its hashes: about 1 KB, which a worker can save with each transaction.
+
+        A watch that resumes from it skips no record. But after a failover or a restart of its node, it
+        repeats some, which can include those of the minute before the first watch began.
+        """
+        with self._lock:
+            self._note_returned()
+            return self._progress.position()
 
     def _take(self) -> bool:
         return self._prefetch.take(self.ready)

@@ -15,16 +15,21 @@ ADDRESS_S = 2.0
 
 
 def http_connection(
-    url: SplitResult, timeout_s: float, context: ssl.SSLContext | None = None
+    url: SplitResult, timeout_s: float, context: ssl.SSLContext | None = None, ip: str = ""
 ) -> http.client.HTTPConnection:
     """Return an unopened connection. It uses TLS if the scheme ends in `https`, as `tus+https` does.
 
-    Without `context`, it trusts the system's certificates. Raises ValueError for an invalid port.
+    Without `context`, it trusts the system's certificates. With `ip`, it connects there, and uses the URL's
+    host only for TLS and the header `Host`. Raises ValueError for an invalid port.
     """
     host = url.hostname or ""
+    connection: _HttpConnection
     if url.scheme.endswith("https"):
-        return _HttpsConnection(host, url.port or 443, timeout=timeout_s, context=context)
-    return _HttpConnection(host, url.port or 80, timeout=timeout_s)
+        connection = _HttpsConnection(host, url.port or 443, timeout=timeout_s, context=context)
+    else:
+        connection = _HttpConnection(host, url.port or 80, timeout=timeout_s)
+    connection.ip = ip
+    return connection
 
 
 def proxy_connection(
@@ -60,11 +65,12 @@ def proxy_auth(proxy: SplitResult) -> dict[str, str]:
 class _HttpConnection(http.client.HTTPConnection):
     """A connection that soon passes over a silent address of its host."""
 
+    ip: str
     timeout: float
     source_address: tuple[str, int] | None
 
     def connect(self) -> None:
-        self.sock = _connect((self.host, self.port), self.timeout, self.source_address)
+        self.sock = _connect((self.ip or self.host, self.port), self.timeout, self.source_address)
         tune(self.sock, socket.IPPROTO_TCP, "TCP_NODELAY", 1)
 
 

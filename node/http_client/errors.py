@@ -1,5 +1,7 @@
 """The two ways in which a request fails: an error status, or no answer."""
 
+from typing import Any
+
 from node.schema.subcodes import infer_subcode
 
 CATCHING_UP = "catching-up"
@@ -24,7 +26,11 @@ _OF_ONE_NODE = frozenset(
 )
 
 
-class NodeRefused(Exception):
+class DayflyError(Exception):
+    """The base of `NodeRefused`, `NodeUnreachable` and `BadOption`."""
+
+
+class NodeRefused(DayflyError):
     """A node, or a proxy before it, responded with an error status.
 
     The change may still have taken effect: with `not-durable`, the node can hold the record but not write it
@@ -46,6 +52,10 @@ class NodeRefused(Exception):
         self.pause_s = pause_s
         self.subcode = subcode or infer_subcode(code, detail)
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        # By default, `pickle` would pass the message to `__init__` as the status.
+        return type(self), (self.status,), {**vars(self), "args": self.args}
+
     @property
     def is_local_trouble(self) -> bool:
         """Whether the cause lies with this node alone, which stored nothing. Another node may succeed."""
@@ -59,7 +69,7 @@ class NodeRefused(Exception):
         return self.code in ("internal", "timeout") or (not self.code and self.status >= 500)
 
 
-class NodeUnreachable(Exception):
+class NodeUnreachable(DayflyError):
     """No node answered, or the response was not complete.
 
     After a post, the node may have stored the record. It is safe to post it again with the same id.

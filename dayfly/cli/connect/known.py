@@ -55,13 +55,15 @@ class KnownAddress(NodeAddress):
         return next((login for login in reversed(read_logins()) if login.serves(self.node)), None)
 
 
-def login_connection(login: Login, timeout_s: float, ca: Path | None = None) -> http.client.HTTPConnection:
+def login_connection(
+    login: Login, timeout_s: float, ca: Path | None = None, ip: str = ""
+) -> http.client.HTTPConnection:
     """Return an open connection to the holder of the login's certificate. Raises NodeUnreachable."""
-    address = NodeAddress(login.url, ca=ca or (Path(login.ca) if login.ca else None))
+    address = NodeAddress(login.url, ca=ca or (Path(login.ca) if login.ca else None), ip=ip)
     if ca or not login.fingerprint:
         connect(address, connection := address.connection(timeout_s))
         return connection
-    connection, der = any_certificate(login.url, timeout_s)
+    connection, der = any_certificate(login.url, timeout_s, ip)
     try:
         require_pinned(login, der)
     except CertificateChanged:
@@ -81,9 +83,9 @@ def require_pinned(login: Login, der: bytes) -> None:
         )
 
 
-def any_certificate(url: str, timeout_s: float) -> tuple[http.client.HTTPConnection, bytes]:
+def any_certificate(url: str, timeout_s: float, ip: str = "") -> tuple[http.client.HTTPConnection, bytes]:
     """Return an open connection, and the DER that the caller must judge. Raises NodeUnreachable."""
-    connection = http_connection(urlsplit(url), timeout_s, unverified_context())
+    connection = http_connection(urlsplit(url), timeout_s, unverified_context(), ip)
     sock = connect(NodeAddress(url), connection)
     der = sock.getpeercert(binary_form=True) if isinstance(sock, ssl.SSLSocket) else None
     return connection, der or b""
@@ -126,7 +128,7 @@ class _Connection(http.client.HTTPConnection):
         ):
             raise NodeUnreachable(f"your node at {address.node} has stopped; start it with: dayfly up")
         if login := address.login():
-            return login_connection(login, self._timeout_s, address.ca), login.token
+            return login_connection(login, self._timeout_s, address.ca, address.ip), login.token
         self._usual.source_address = self.source_address  # type: ignore[attr-defined]
         self._usual.connect()
         return self._usual, ""

@@ -157,7 +157,7 @@ class _Downloads:
         """
         transfer = self._transfer()
         is_lost = False
-        for address in self._client.addresses:
+        for address in self._client.transport.health.candidates(self._client.addresses):
             transfer.address = address
             try:
                 view = transfer.availability(file.id)

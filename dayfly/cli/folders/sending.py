@@ -269,7 +269,8 @@ class FolderSender:
 
     def _describe_node(self) -> _NodeRoom | None:
         """Return the node's limits and their use, or None if they are not known or do not bind."""
-        if len(self._client.addresses) > 1:  # Another of them may have more room.
+        nodes = self._client.transport.health.candidates(self._client.addresses)
+        if len(nodes) > 1:  # Another of them may have more room.
             return None
         try:
             node = msgspec.convert(self._client.show("/v1/node"), _NodeRoom)

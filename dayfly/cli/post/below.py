@@ -13,7 +13,7 @@ from validator.series import name_in
 
 def asking_first(client: Client, address: NodeAddress) -> Client:
     moved = copy(client)
-    moved.addresses = sorted(client.addresses, key=address.__ne__)
+    moved.addresses = sorted(client.transport.health.candidates(client.addresses), key=address.__ne__)
     return moved
 
 
@@ -35,6 +35,8 @@ def retract_below(
     The oldest goes first, so that no old version becomes the newest.
     """
     done = set[str]()
+    client = copy(client)
+    client.addresses = client.transport.health.candidates(client.addresses)
     for _ in client.addresses:
         first = client.addresses[0]
         listed = [

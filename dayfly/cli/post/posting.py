@@ -136,7 +136,8 @@ def post(
             response.read()
         return response
 
-    if record["id"] is None and len(client.addresses) > 1:  # only with an id can every failure go on
+    nodes = client.transport.health.candidates(client.addresses)
+    if record["id"] is None and len(nodes) > 1:  # only with an id can every failure go on
         response = LearnedPrefix().use(client.ask, new_id(now_ms()), ask)
     else:
         response = ask(record["id"])

@@ -80,7 +80,8 @@ def retract(
         return
     response = _ask_retract(client, id, key_file, query)
     # After a failover, look again: the node that answered may know a series that the first one lacks.
-    is_unsure = not (exact or response.decode(Receipt).held) and response.address != client.addresses[0]
+    first = client.transport.health.candidates(client.addresses)[0]
+    is_unsure = not (exact or response.decode(Receipt).held) and response.address != first
     if not (
         is_unsure and _retract_many(asking_first(client, response.address), id, key_file, query, as_json)
     ):

@@ -1,6 +1,7 @@
 """A server that passes every probe, and gives one answer to all other requests."""
 
 import threading
+import time
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -13,6 +14,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.rfile.read(int(self.headers.get("content-length", 0)))
         if self.path == "/readyz":
             mock.probes += 1
+            time.sleep(mock.probe_s)
             self.send_response(200)
         else:
             mock.requests.append((self.path, self.client_address[1]))
@@ -42,6 +44,7 @@ class MockNode(ThreadingHTTPServer):
         self.headers = headers
         self.requests = []
         self.probes = 0
+        self.probe_s = 0
         self.may_answer = threading.Event()
         self.may_answer.set()
 

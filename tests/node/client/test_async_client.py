@@ -4,7 +4,9 @@ import asyncio
 import gc
 import inspect
 import io
+import socket
 import threading
+import time
 import typing
 from contextlib import ExitStack, suppress
 
@@ -13,7 +15,9 @@ import trio
 
 import dayfly
 from dayfly import AsyncClient, Client, NodeRefused
+from node.client import event_loop, exchange
 from tests.api.nodes import lone_node
+from tests.node.client.mock_node import mock_node
 from tests.processes import wait_until
 
 
@@ -27,6 +31,12 @@ class Asyncio:
         with suppress(TimeoutError):
             return await asyncio.wait_for(call(), seconds)
 
+    async def cancel_when(condition, call):
+        task = asyncio.create_task(call())
+        await asyncio.to_thread(wait_until, condition, "the call is under way")
+        task.cancel()
+        await asyncio.wait([task])
+
     async def together(*calls):
         await asyncio.gather(*(call() for call in calls))
 
@@ -38,6 +48,12 @@ class Trio:
     async def within(seconds, call):
         with trio.move_on_after(seconds):
             return await call()
+
+    async def cancel_when(condition, call):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(call)
+            await trio.to_thread.run_sync(wait_until, condition, "the call is under way")
+            nursery.cancel_scope.cancel()
 
     async def together(*calls):
         async with trio.open_nursery() as nursery:
@@ -69,7 +85,7 @@ def test_it_has_the_methods_and_arguments_of_the_blocking_client():
     for name, method in inspect.getmembers(Client, inspect.isfunction):
         if not name.startswith(("_", "ask", "pages")):
             assert (
-                inspect.signature(getattr(AsyncClient, name)).parameters
+                inspect.signature(getattr(AsyncClient, name), eval_str=True).parameters
                 == inspect.signature(method, eval_str=True).parameters
             )
 
@@ -82,6 +98,7 @@ def test_results_errors_and_progress_reach_the_loop(node, loop):
             assert [record.id async for record in client.list()] == ["a/1"]
             with pytest.raises(NodeRefused, match="id-conflict"):
                 await client.post("y", id="a/1")
+            assert (await client.post("x", wait="all")).reach.ok == 1
             threads = set()
             await client.send(
                 io.BytesIO(b"x"), id="f", on_progress=lambda _: threads.add(threading.get_ident())
@@ -144,7 +161,19 @@ def test_a_cancelled_upload_stops(node, loop):
 
 
 @both
-def test_a_hundred_watches_starve_nobody(node, loop):
+def test_a_hundred_watches_starve_nobody(node, loop, monkeypatch):
+    """The first streams stall between connect and request, as on a busy machine. A node takes 64 of those."""
+    send = exchange.send_unchecked
+    stalled_at = []
+
+    def send_late(address, connection, method, path, *rest):
+        if path.startswith("/v1/stream"):
+            stalled_at.append(time.monotonic())
+            time.sleep(max(stalled_at[0] + 1.5 - time.monotonic(), 0))
+        return send(address, connection, method, path, *rest)
+
+    monkeypatch.setattr(exchange, "send_unchecked", send_late)
+
     async def main():
         client = AsyncClient(node.url)
         got = []
@@ -163,3 +192,46 @@ def test_a_hundred_watches_starve_nobody(node, loop):
         assert got == ["to all"] * 100
 
     loop.run(main)
+
+
+@both
+def test_a_cancelled_call_resets_its_connection_and_is_not_sent_on(loop, monkeypatch, caplog):
+    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 3600)  # Only the cancellation ends the wait.
+    accepted = []
+
+    def has_arrived():
+        accepted.append(stack.enter_context(silent.accept()[0]))
+        return accepted[0].recv(65536)
+
+    async def main():
+        port = silent.getsockname()[1]
+        client = AsyncClient(str(port), second.url, timeout_s=3600)
+        await loop.cancel_when(has_arrived, lambda: client.show("/cancelled"))
+        await loop.to_thread(
+            wait_until, lambda: f"{port} has failed" in caplog.text, "the probe has finished", 30
+        )
+        await client.show("/next")
+
+    with socket.create_server(("127.0.0.1", 0)) as silent, mock_node() as second, ExitStack() as stack:
+        loop.run(main)
+        accepted[0].settimeout(30)
+        with pytest.raises(ConnectionResetError):
+            accepted[0].recv(1)
+    assert [path for path, _ in second.requests] == ["/next"]
+
+
+def test_under_asyncio_a_cancelled_call_counts_until_its_thread_ends(monkeypatch):
+    monkeypatch.setattr(event_loop, "CALLS_MAX", 1)
+    started = threading.Event()
+    may_end = threading.Event()
+
+    def block():
+        started.set()
+        may_end.wait(60)
+
+    async def main():
+        await Asyncio.cancel_when(started.is_set, lambda: event_loop.in_thread(block))
+        asyncio.get_running_loop().call_later(0.2, may_end.set)
+        assert await event_loop.in_thread(may_end.is_set)
+
+    asyncio.run(main())

@@ -3,16 +3,18 @@
 import io
 import signal
 import socket
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 
-from node.client import Client, NodeUnreachable
+from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.health import PROBE_S, QUIET_S
 from tests.api.nodes import lone_node
 from tests.node.client.mock_node import mock_node
-from tests.processes import cluster, wait_until
+from tests.processes import ROOT, cluster, free_port, wait_until
 from tests.relay import relay_to
 
 # With this `timeout_s`, only a probe can end the wait for a silent node.
@@ -175,3 +177,47 @@ def test_calls_avoid_a_node_that_a_watch_has_found_silent(node):
             with frozen(first):
                 assert watch.next(30).raw == "second"
                 assert client.transport.health.order(client.addresses)[0].node == node.url
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
+def test_a_silent_node_is_left_although_the_other_answers_probes_slowly(monkeypatch, method):
+    monkeypatch.setattr("node.client.health.PROBE_S", 0.35)
+    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 0.2)
+    with socket.create_server(("127.0.0.1", 0)) as silent, mock_node() as far:
+        far.probe_s = 0.4
+        client = Client(str(silent.getsockname()[1]), far.url, timeout_s=ENDLESS_S)
+        with client.ask(method, "/") as response:
+            assert response.address.node == far.url
+
+
+def test_a_full_node_is_left_although_all_probes_are_slow(monkeypatch):
+    monkeypatch.setattr("node.client.health.PROBE_S", 0.35)
+    with mock_node(200, {"dayfly-health": "full"}) as full, mock_node() as far:
+        full.probe_s = 3
+        far.probe_s = 0.5
+        assert serving(Client(full.url, far.url)) == far.url
+
+
+def test_each_change_of_a_node_is_logged_once_without_secrets(caplog):
+    caplog.set_level("INFO", "dayfly.client")
+    with mock_node() as mock:
+        client = Client(f"{mock.url}?auth=secret", token="secret")
+        for status, word in [(200, "ok"), (502, "ok"), (200, "full"), (200, "ok")]:
+            mock.status = status
+            mock.headers = {"dayfly-health": word}
+            for _ in range(2):
+                with suppress(NodeRefused):
+                    serving(client)
+    assert [(each.levelname, each.message) for each in caplog.records if mock.url in each.message] == [
+        ("WARNING", f"{mock.url} has failed: HTTP status 502"),
+        ("WARNING", f"{mock.url} is unhealthy: full"),
+        ("INFO", f"{mock.url} is back"),
+    ]
+
+
+def test_a_script_without_logging_prints_no_failure_but_still_an_outdated_answer():
+    program = "import dayfly, sys; dayfly.Client(*sys.argv[1:]).show('/')"
+    with mock_node(200, {"dayfly-incomplete": "full"}) as mock:
+        line = [sys.executable, "-c", program, str(free_port()), mock.url]
+        (warning,) = subprocess.run(line, cwd=ROOT, capture_output=True, text=True).stderr.splitlines()
+    assert "may be outdated" in warning

@@ -1,6 +1,5 @@
-"""`watch_values` ends on what `newest` says. `VALUE_SEEDS=20` runs more clusters with faults."""
+"""`watch_values` ends on what `newest` says. `SEEDS=20` runs more clusters with faults."""
 
-import os
 import signal
 import time
 from contextlib import ExitStack, suppress
@@ -12,6 +11,7 @@ from dayfly import Client, NodeRefused, NodeUnreachable
 from tests.api.nodes import lone_node
 from tests.partitions import cuttable_cluster
 from tests.processes import wait_until
+from tests.seeds import seeds
 
 
 @pytest.fixture(scope="module")
@@ -90,7 +90,7 @@ def write(client, rng, ids):
             client.retract(ids[-1 - pick])
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("VALUE_SEEDS", "1"))))
+@pytest.mark.parametrize("seed", seeds(1))
 def test_every_watch_ends_on_the_newest_values_after_faults(seed):
     rng = Random(seed)
     with cuttable_cluster(3) as c, ExitStack() as stack:

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from dayfly import Client, WatchState
+from dayfly import Client, NodeRefused, NodeUnreachable, WatchState
 from tests.api.nodes import lone_node
 from tests.partitions import cuttable_cluster
 from tests.processes import ROOT, cluster, wait_until
@@ -136,6 +136,7 @@ def test_a_checkpoint_spares_the_replay_on_another_node():
                 assert watch.next(30)
                 assert watch.next(0.2) is None
                 checkpoints.add(watch.state().checkpoint)
+        assert watch.position().checkpoint == watch.state().checkpoint
         first.kill()
         second.post("x", "new")
         with relay_to(second.port) as relay, Client(relay.url).watch(resume=saved(watch.state())) as resumed:
@@ -229,3 +230,55 @@ def test_report_is_called_in_the_thread_that_reads_the_watch(node):
         node.post("x", "report/2")
         assert watch.next(30).id == "report/2"
     assert calls == [(threading.current_thread(), True), (threading.current_thread(), False)]
+
+
+def test_watches_outlive_an_outage_at_their_start():
+    with lone_node() as late:
+        late.kill()
+        client = Client(late.url)
+        raising = client.watch()
+        waiting = client.watch(wait_for_node=True)
+        values = client.watch_values(wait_for_node=True)
+        with raising, waiting, values:
+            for _ in range(2):
+                with pytest.raises(NodeUnreachable):
+                    raising.next(30)
+                assert raising.is_silent
+            wait_until(lambda: waiting.next(0) is None and waiting.is_silent, "the watch knows of the outage")
+            with pytest.raises(TimeoutError):
+                values.first_pass(0.1)
+            late.start().wait_ready().post("x", "first")
+            assert raising.next(30).id == waiting.next(30).id == "first"
+            assert "first" in values.first_pass(30) or values.next(30)[0] == "first"
+            assert not any(each.is_silent for each in (raising, waiting, values))
+
+
+def test_a_watch_goes_on_once_its_token_is_right(tmp_path):
+    token = "t" * 32
+    file = tmp_path / "token"
+    file.touch(0o600)
+    file.write_text("revoked")
+    with (
+        lone_node("--read-token", "r" * 32, "--write-token", token) as closed,
+        Client(closed.url, token=f"file:{file}").watch() as watch,
+    ):
+        with pytest.raises(NodeRefused):
+            watch.next(30)
+        assert watch.is_silent
+        Client(closed.url, token=token).post("meanwhile")
+        file.write_text(token)
+        assert watch.next(30).raw == "meanwhile"
+        assert not watch.is_silent
+
+
+def test_a_position_is_small_and_skips_nothing(node):
+    client = Client(node.url)
+    position = client.watch(prefix="small/").position()
+    node.post_batch(["x"] * 1500, "small/")
+    ids = []
+    for count in (0, 1, 999, 500):
+        with client.watch(prefix="small/", resume=saved(position)) as watch:
+            ids += [watch.next(30).id for _ in range(count)]
+            position = watch.position()
+        assert len(msgspec.json.encode(position)) < 2000
+    assert ids == [f"small/{number}" for number in range(1500)]

@@ -1,0 +1,127 @@
+"""Turns a host name with several IP addresses into one `NodeAddress` for each.
+
+- A name is first looked up when a request is about to use it, so a spare node's name delays nobody.
+- Later lookups run in a thread, and one that fails changes nothing: the DNS server may have died with a node.
+- A name with one address stays as it is, and each of its connections looks it up.
+- Several addresses may lead to one node. So `NodeAddress.node` keeps the name, and whatever is saved uses it.
+"""
+
+import ipaddress
+import socket
+import threading
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import lru_cache
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+from node.client.request import NodeAddress, no_answer
+
+# A name that is in use is looked up this often even without a failure, because a node may have moved.
+REFRESH_S = 60.0
+
+# A lookup that is this recent also serves a connect, which would otherwise repeat it.
+_FRESH_S = 0.1
+
+
+class _Lookup(NamedTuple):
+    ips: list[str]
+    error: str
+    ended_s: float
+
+
+class Resolver:
+    """Threads may share it. It has no lock, because a race costs only a second lookup."""
+
+    def __init__(self) -> None:
+        # The keys are URLs.
+        self._lookups: dict[str, _Lookup] = {}
+        self._threads: dict[str, threading.Thread] = {}
+
+    def expand(self, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
+        """Replace each name by the addresses that are known for it. This never waits."""
+        expanded = list[NodeAddress]()
+        for address in addresses:
+            lookup = self._lookups.get(address.node)
+            if address.ip or lookup is None or len(lookup.ips) < 2:
+                expanded.append(address)
+            else:
+                expanded += [replace(address, ip=ip) for ip in lookup.ips]
+        return list(dict.fromkeys(expanded))
+
+    def prepare(self, address: NodeAddress) -> bool:
+        """Look a name up if that is due. Wait only for its first lookup, and return whether this was it."""
+        lookup = self._lookups.get(address.node)
+        if lookup is None and _name_in(address.node):
+            self._look_up(address.node)
+            return True
+        if lookup is not None and time.monotonic() - lookup.ended_s >= REFRESH_S:
+            self.refresh(address)
+        return False
+
+    def refresh(self, address: NodeAddress) -> None:
+        """Start a lookup in the background, unless one is under way."""
+        thread = self._threads.get(address.node)
+        if not _name_in(address.node) or (thread is not None and thread.is_alive()):
+            return
+        thread = threading.Thread(target=self._look_up, args=[address.node], name="dayfly-dns", daemon=True)
+        with suppress(RuntimeError):  # Python starts no thread while it exits.
+            thread.start()
+            self._threads[address.node] = thread
+
+    def wait(self, addresses: Sequence[NodeAddress], timeout_s: float) -> None:
+        """Wait for the lookups that may replace remembered addresses."""
+        for url in {each.node for each in self.expand(addresses) if each.ip}:
+            if url in self._threads:
+                self._threads[url].join(timeout_s)
+
+    def to_dial(self, address: NodeAddress) -> NodeAddress:
+        """Add the result of a lookup that has just ended. Raises NodeUnreachable if that has failed."""
+        lookup = self._lookups.get(address.node)
+        if address.ip or lookup is None or time.monotonic() - lookup.ended_s > _FRESH_S:
+            return address
+        if lookup.error:
+            raise no_answer(address, OSError(lookup.error))
+        if len(lookup.ips) == 1:
+            return replace(address, ip=lookup.ips[0])
+        return address
+
+    def _look_up(self, url: str) -> None:
+        before = self._lookups[url].ips if url in self._lookups else []
+        try:
+            found = _ips_of(_name_in(url))
+        except OSError as error:
+            self._lookups[url] = _Lookup(before, error.strerror or str(error), time.monotonic())
+            return
+        # DNS servers rotate their answers, but a client should stay with its node.
+        kept = [ip for ip in before if ip in found]
+        self._lookups[url] = _Lookup(list(dict.fromkeys(kept + found)), "", time.monotonic())
+
+
+def _ips_of(name: str) -> list[str]:
+    ips = list[str]()
+    for *_, where in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM):
+        if len(where) == 4 and where[3]:  # A link-local IPv6 address needs its interface.
+            ips.append(f"{where[0]}%{where[3]}")
+        else:
+            ips.append(str(where[0]))
+    return ips
+
+
+@lru_cache
+def _name_in(url: str) -> str:
+    """Return the URL's host name, or "" if it is invalid or can stand for only one node."""
+    try:
+        host = urlsplit(url).hostname or ""
+        host.encode("idna")
+    except ValueError:
+        return ""
+    if host.rstrip(".").rpartition(".")[2] == "localhost":
+        return ""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return host
+    return ""

@@ -1,0 +1,90 @@
+"""A name with several addresses behaves like the list of them."""
+
+import io
+import signal
+import socket
+
+import pytest
+
+from dayfly import Client, NodeUnreachable
+from node.client.resolver import Resolver
+from tests.certificates import make_certificate
+from tests.node.client.mock_node import mock_node
+from tests.processes import cluster, free_port, wait_until
+
+
+@pytest.fixture
+def dns(monkeypatch):
+    """Return the table that stands in for DNS. `lookups` lists the names that were asked for."""
+    table = {"lookups": []}
+    resolve = socket.getaddrinfo
+
+    def getaddrinfo(host, *more, **options):
+        if not host.endswith((".test", "localhost")):
+            return resolve(host, *more, **options)
+        table["lookups"].append(host)
+        if host not in table:
+            raise socket.gaierror(socket.EAI_NONAME, "unknown name")
+        return [each for ip in table[host] for each in resolve(ip, *more, **options)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    return table
+
+
+def test_posts_files_and_a_watch_leave_a_frozen_address_over_https(dns, tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr("node.client.stream.KEEPALIVE_S", 1)
+    dns["all.test"] = ["127.0.0.1", "127.0.0.3"]
+    certificate, key = make_certificate(tmp_path, hosts=("all.test",))
+    port = free_port()
+    url = f"https://all.test:{port}"
+    with cluster("--http-cert", str(certificate), "--http-key", str(key), "--http-host", "all.test") as c:
+        for ip in dns["all.test"]:
+            c.add("--http", f"{ip}:{port}", multicast=False).wait_logged("node up")
+        client = Client(url, ca=certificate, timeout_s=3600)
+        with Client(url, ca=certificate).watch(since="all") as watch:
+            client.post("before")
+            assert watch.next(30).raw == "before"
+            c.nodes[0].signal(signal.SIGSTOP)
+            assert watch.next(0) is None
+            client.post("after")
+            assert watch.next(30).raw == "after"
+            assert list(watch.state().cursors) == [url]
+        assert client.send(io.BytesIO(b"x"), id="file").size == 1
+    assert f"{url} [127.0.0.1] has failed" in caplog.text
+
+
+@pytest.mark.usefixtures("patient_probes")
+def test_a_name_is_looked_up_again_after_failures_and_outlives_its_dns_server(dns):
+    with mock_node() as mock:
+        client = Client(f"all.test:{mock.server_port}")
+        dns["all.test"] = ["127.0.0.3", "127.0.0.4"]
+        with pytest.raises(NodeUnreachable, match=r"127\.0\.0\.3.*127\.0\.0\.4"):
+            client.show("/")
+        dns["all.test"] = ["127.0.0.5", "127.0.0.1"]
+        assert client.show("/") == {}
+        del dns["all.test"]
+        resolver = client.transport.health.resolver
+        resolver.refresh(client.addresses[0])
+        resolver.wait(client.addresses, 30)
+        assert client.show("/") == {}
+
+
+def test_neither_localhost_nor_an_unused_name_is_expanded(dns):
+    dns["localhost"] = ["127.0.0.3", "127.0.0.1"]
+    with mock_node() as mock:
+        client = Client(f"localhost:{mock.server_port}", "spare.test")
+        with client.ask("GET", "/") as response:
+            assert response.address == client.addresses[0]
+    assert dns["lookups"][0] == "localhost"
+    assert client.transport.health.candidates(client.addresses) == client.addresses
+
+
+def test_an_old_lookup_is_renewed_and_keeps_the_order(dns, monkeypatch):
+    monkeypatch.setattr("node.client.resolver.REFRESH_S", 0)
+    resolver = Resolver()
+    addresses = Client("all.test").addresses
+    for ips in (["127.0.0.3", "127.0.0.4"], ["127.0.0.5", "127.0.0.4", "127.0.0.3"]):
+        dns["all.test"] = ips
+        resolver.prepare(addresses[0])
+    wait_until(lambda: len(resolver.expand(addresses)) == 3, "the new address is known")
+    assert [each.ip for each in resolver.expand(addresses)] == ["127.0.0.3", "127.0.0.4", "127.0.0.5"]
