@@ -13,6 +13,7 @@ import inspect
 import re
 import sys
 from collections.abc import Iterator
+from copy import copy
 from pathlib import Path
 from pkgutil import resolve_name
 from textwrap import dedent, fill
@@ -26,9 +27,12 @@ import dayfly  # noqa: E402
 from api import FeedLimits, HttpLimits  # noqa: E402
 from dayfly.cli.commands import SECTIONS  # noqa: E402
 from dayfly.cli.main import cli  # noqa: E402
+from dayfly.cli.running.command import COMMON_OPTIONS  # noqa: E402
 from node.settings.config import AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX  # noqa: E402
+from node.settings.table import SETTINGS  # noqa: E402
 
 WIDTH = 110
+CONNECTION_OPTIONS = ("--node", "--user", "--token", "--ca")
 UNITS = {"KiB": 1 << 10, "MiB": 1 << 20, "TiB": 1 << 40}
 HTTP_LIMITS = HttpLimits(AUTO_CONNECTIONS_MAX, requests_max=AUTO_REQUESTS_MAX)
 DEFAULTS = {"http": HTTP_LIMITS, "feeds": FeedLimits.within(HTTP_LIMITS)}
@@ -59,15 +63,45 @@ def commands() -> Iterator[str]:
         links = ", ".join(f"[{name}](#dayfly-{name})" for name in names)
         rows.append(f"| {title} | {links} |")
     yield "\n".join(rows)
+    yield "## Connection options"
+    yield "Many commands share these options. Every command also takes `-h` or `--help`."
+    formatter = click.HelpFormatter(width=WIDTH)
+    formatter.write_dl(list(connection_options(cli.commands["peers"]).values()))
+    yield f"```text\n{formatter.getvalue()}```"
     yield from help_pages(cli, "dayfly", None)
+
+
+def connection_options(command: click.Command) -> dict[str, tuple[str, str]]:
+    """Return the rows of a command's help for those of `CONNECTION_OPTIONS` that it has."""
+    rows = {}
+    for option in command.params:
+        row = option.get_help_record(click.Context(command))
+        if row and option.opts[0] in CONNECTION_OPTIONS:
+            rows[option.opts[0]] = row
+    return rows
+
+
+def described_elsewhere(command: click.Command) -> tuple[set[str], str]:
+    """Return the flags that a command's section leaves out, and the sentence that points to them."""
+    if command is cli.commands["up"]:
+        flags = {f"--{setting.name}" for setting in SETTINGS} - set(COMMON_OPTIONS)
+        return flags, "[Settings](settings.md) has its other options."
+    if connection_options(command) == connection_options(cli.commands["peers"]):
+        return set(CONNECTION_OPTIONS), "It takes the [connection options](#connection-options)."
+    return set(), ""
 
 
 def help_pages(command: click.Command, name: str, parent: click.Context | None) -> Iterator[str]:
     """Yield a heading and the help of a command, and then those of its subcommands."""
+    left_out, pointer = described_elsewhere(command)
+    shown = copy(command)
+    shown.params = [option for option in command.params if option.opts[0] not in left_out]
+    shown.add_help_option = False
     # The width is fixed so that the page does not depend on the terminal.
-    context = click.Context(command, parent, name, terminal_width=WIDTH, **command.context_settings)
+    context = click.Context(shown, parent, name, terminal_width=WIDTH, **command.context_settings)
     yield f"## {context.command_path}"
     yield f"```text\n{context.get_help()}\n```"
+    yield pointer
     if isinstance(command, click.Group):
         for child_name, child in command.commands.items():
             if not child.hidden:
@@ -124,7 +158,7 @@ def describe(cls: type) -> Iterator[str]:
     if cls is dayfly.RunningNode:  # Only `run_node` makes one.
         methods = [method for method in methods if method.name != "__init__"]
     if cls is dayfly.AsyncClient:
-        names = [f"`{method.name}`" for method in methods if method.name not in ("__init__", "aclose")]
+        names = [f"`{name}`" for name in vars(cls) if not name.startswith("_") and name != "aclose"]
         yield fill(f"It has `aclose`, and these methods of `Client`: {', '.join(names)}.", WIDTH)
     else:
         yield "\n".join(list_item(node.name, method) for method in methods)
