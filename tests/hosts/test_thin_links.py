@@ -1,0 +1,70 @@
+"""Real nodes behind a thin link. `scripts/bench.py links` has the scenarios that take minutes."""
+
+import json
+import secrets
+from contextlib import ExitStack
+
+import pytest
+
+from tests.hosts.internet import dayfly
+from tests.hosts.machines import Machine, wait_linked
+from tests.hosts.namespaces import NotPermitted
+from tests.hosts.nodes import PEER_PORT, host_cluster, seconds
+from tests.hosts.thin_link import Shape, thin_link
+from tests.processes import wait_until
+
+pytestmark = pytest.mark.heavy
+
+FAST = Shape(100_000, 0, 1)
+
+
+@pytest.fixture
+def link():
+    try:
+        with thin_link(FAST) as made:
+            yield made
+    except NotPermitted as reason:
+        pytest.skip(str(reason))
+
+
+def ready_finding(node):
+    _, output = dayfly(node, "doctor", "--json")
+    (finding,) = (line for line in map(json.loads, output.splitlines()) if line["check"] == "ready")
+    return finding["found"]
+
+
+def behind_warnings(node):
+    return [each for each in node.get("/v1/status")["warnings"] if "behind host1 by about" in each["found"]]
+
+
+def test_a_node_says_that_it_is_behind_until_it_has_caught_up(link):
+    with host_cluster() as cluster:
+        cluster.constants["node.apps.alerts.status.links.BEHIND_WARN_S"] = 0
+        shop = cluster.add_on(link.hosts[0], multicast=False)
+        vps = cluster.add_on(link.hosts[1], "--join", f"{shop.host.address}:{PEER_PORT}", multicast=False)
+        cluster.wait_linked()
+        link.shape = Shape(256, 20, 1)
+        shop.post_batch([secrets.token_urlsafe(3000) for _ in range(1000)], "till/")
+
+        wait_until(lambda: behind_warnings(vps), "the status warns")
+        assert ready_finding(vps).startswith("the node is behind host1 by about ")
+        assert vps.get("/v1/status")["ok"]
+        assert vps.answers
+
+        link.shape = FAST
+        cluster.wait_equal(1000)
+        assert behind_warnings(vps) == []
+        assert ready_finding(vps) == "the node has caught up with its cluster"
+
+
+def test_a_machine_is_invited_and_links_over_a_long_round_trip(link, tmp_path):
+    link.shape = Shape(256, 1000 * seconds(1.6, 3), 1)
+    with ExitStack() as stack:
+        server, boat = (Machine(host, tmp_path, stack) for host in link.hosts)
+        server.run("dayfly init")
+        server.up()
+        server.admin("/v1/records", {"raw": "storm warning"})
+        boat.run(server.run("dayfly invite"))
+        boat.up()
+        wait_linked(server, boat)
+        wait_until(lambda: boat.has("storm warning"), "the record arrives")
