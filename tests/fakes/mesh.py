@@ -35,6 +35,8 @@ class MeshLink:
         self.peer, self.peer_name = theirs.node_id, theirs.name
         self.state = "up"
         self.heard_bye = False
+        self.is_full = False
+        self.rtt_s = 2 * host.mesh.latency_s
         self.outbox = Outbox(host.replica, host.mesh.page_bytes)
         self.peer_end: MeshLink
 

@@ -11,10 +11,9 @@ from cluster.broadcast import pull
 from cluster.broadcast.pull import MISSING_MAX
 from cluster.engine.readiness import ALONE_GRACE_S
 from cluster.links import outbox
-from cluster.links.handshake import HANDSHAKE_TIMEOUT_S
 from cluster.membership.beacon_hints import HINTS_MAX
 from cluster.membership.candidates import CANDIDATES_MAX
-from cluster.membership.dial_limits import DIALS_IN_FLIGHT_MAX
+from cluster.membership.dial_limits import DIAL_S, DIALS_IN_FLIGHT_MAX
 from cluster.membership.member_list import MEMBERS_MAX
 from cluster.membership.peers import LINKS_MAX
 from cluster.membership.topology import ENTRIES_MAX
@@ -81,7 +80,7 @@ def _tables_are_bounded(host: Host) -> None:
     for box in (link.outbox for link in host.links.values()):
         sizes += [
             ("control bytes", box._control_bytes, outbox.CONTROL_BYTES_MAX),
-            ("bytes to push", box._pushes_bytes, outbox.PUSH_BYTES_MAX),
+            ("bytes to push", box._pushes_bytes, outbox.PUSH_BYTES_MAX + outbox.URGENT_RESERVE_BYTES),
             ("requested records", len(box._requested), outbox.REQUESTS_MAX),
         ]
     for name, size, most in sizes:
@@ -113,7 +112,7 @@ def caught_up(plan: Plan, host: Host, report: ReportReady) -> None:
         return
     # The grace of a lone node, then a few round trips with one peer after another.
     soon_s = ALONE_GRACE_S + 0.5 + len(plan.machines) * 12 * plan.delay_s[1]
-    soon_s += 2 * HANDSHAKE_TIMEOUT_S * bool(plan.walls)  # the first dial of nodes behind a wall
+    soon_s += 2 * DIAL_S * bool(plan.walls)  # the first dial of nodes behind a wall
     if excused or world.now_s - host.started_s > soon_s:
         raise Violation(
             f"{host} is ready after {world.now_s - host.started_s:.1f} s without faults: {report}"

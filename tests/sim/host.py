@@ -11,13 +11,15 @@ from random import Random
 
 from cluster.broadcast.dissemination import PUSHED_RECORD_BYTES_MAX
 from cluster.engine.engine import Engine, EngineConfig
+from cluster.links.pushes import PushFrames
 from cluster.membership.clock_disputes import ClockRefusal
 from cluster.membership.member_list import MemberOverlay
 from cluster.protocol import engine_io as io
-from cluster.protocol.codec import batches, encode_push
+from cluster.protocol.codec import batches
 from cluster.protocol.engine_io import Now
 from cluster.protocol.messages import (
     LINKS_FEATURE,
+    PAGES_AHEAD_FEATURE,
     PROTOCOL_MAX,
     PROTOCOL_MIN,
     Hello,
@@ -34,7 +36,7 @@ from eventbus.guard import Guard
 from node.admission import Admission, PostedRecord, PostResult, Submission, is_hidden
 from node.replication.replica import StoreReplica
 from storage import MemoryStore
-from tests.sim.wire import Endpoint, dial
+from tests.sim.wire import Dial, Endpoint
 from tests.sim.world import Machine, Violation, World
 from validator import Record, default_chain
 
@@ -78,6 +80,7 @@ class Host(StoreReplica):
         self.name = f"{machine.address.partition(':')[0]}/{self.node_id.hex()[:4]}"
         self.alive = True
         self.dials = 0
+        self.open_dials: list[Dial] = []
         self.links: dict[bytes, Endpoint] = {}
         self.endpoints: list[Endpoint] = []
         # By id: the time stamp of the latest tombstone that this node stored.
@@ -235,8 +238,9 @@ class Host(StoreReplica):
     def hello(self, seen: str = "") -> Hello:
         """`seen` is the peer's address as this host sees it."""
         port = int(self.address.rpartition(":")[2])
+        features = [LINKS_FEATURE, PAGES_AHEAD_FEATURE]
         return Hello(
-            PROTOCOL_MIN, PROTOCOL_MAX, [LINKS_FEATURE], self.node_id, 0, "sim", str(self), port, "",
+            PROTOCOL_MIN, PROTOCOL_MAX, features, self.node_id, 0, "sim", str(self), port, "",
             f"ttl={self.ttl_ms}", len(self), self.now().wall_ms,
             seen, self.engine.hyparview.size_hint, len(self.links),
         )  # fmt: skip
@@ -255,7 +259,9 @@ class Host(StoreReplica):
         self.links[endpoint.peer] = endpoint
         if self.ready_s is None and endpoint.theirs.records:
             self.met[endpoint.peer_end.host] = endpoint.peer_end.host.page()
-        self.feed(io.LinkUp(endpoint.theirs, endpoint.ours, endpoint.address, endpoint.dialled))
+        self.feed(
+            io.LinkUp(endpoint.theirs, endpoint.ours, endpoint.address, endpoint.dialled, endpoint.rtt_s)
+        )
         endpoint.write()
 
     def link_down(self, endpoint: Endpoint, reason: str) -> None:
@@ -287,6 +293,7 @@ class Host(StoreReplica):
                 last=None if page is None else page.last,
                 more=page is not None and page.more,
                 mesh=message.mesh if isinstance(message, Push) else 0,
+                stamp_ms=message.records[-1].time_stamp if page is None and message.records else 0,
             )
         )
 
@@ -350,7 +357,7 @@ class Host(StoreReplica):
             case io.SendRecords():
                 self._link(effect.peer, "records").outbox.serve(effect.digests)
             case io.SendPage():
-                self._link(effect.peer, "a page").outbox.serve_page(effect.after)
+                self._link(effect.peer, "a page").outbox.serve_page(effect.after, effect.ahead)
             case io.CloseLink():
                 self.world.note(f"{self} closes {effect.peer.hex()[:4]}: {effect.code} {effect.reason}")
                 self._link(effect.peer, "goodbye").close(effect.code, effect.reason)
@@ -359,7 +366,7 @@ class Host(StoreReplica):
                 self.world.beacon(self)
             case io.DialPeer():
                 self.dials += 1
-                dial(self, effect.address)
+                Dial(self, effect.address).begin()
             case io.ResolveName():
                 join = effect.join
                 self.world.at(self.world.now_s, lambda: self.deliver(io.NameResolved(join, [join])))
@@ -380,8 +387,11 @@ class Host(StoreReplica):
 
     def _push(self, effect: io.PushRecords) -> None:
         for batch in batches(self.replica.lookup(effect.digests)):
-            frame = encode_push(batch, effect.origin, effect.mesh)
+            frames = PushFrames(batch, effect.origin, effect.mesh)
             for peer in effect.peers:
-                if not self._link(peer, "a push").outbox.push(frame):
-                    self.world.totals["degraded"] += len(batch)
-                    self._inbox.append(io.OutboxFull(peer, [r.digest for r in batch], effect.origin))
+                link = self._link(peer, "a push")
+                for frame in frames.for_link(is_idle=not link.is_full, compresses=False):
+                    if not link.outbox.push(frame.data, overtakes=frame.overtakes):
+                        self.world.totals["degraded"] += len(frame.records)
+                        digests = [record.digest for record in frame.records]
+                        self._inbox.append(io.OutboxFull(peer, digests, effect.origin))

@@ -13,10 +13,12 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
+from cluster.links.connector import HANDSHAKE_RTTS
 from cluster.links.frames import READ_BYTES
 from cluster.links.handshake import HANDSHAKE_TIMEOUT_S, goodbye
 from cluster.links.outbox import Outbox
 from cluster.membership.clock_disputes import ClockRefusal
+from cluster.membership.dial_limits import DIAL_S
 from cluster.protocol import engine_io as io
 from cluster.protocol.codec import FrameError, FrameReader, encode
 from cluster.protocol.compatibility import incompatible
@@ -159,10 +161,13 @@ class ThinPipe(Pipe):
 class Endpoint:
     """One side of a connection. Its state is `hello`, then `ready`, then `up`, then `over`."""
 
-    def __init__(self, host: "Host", other: "Host", address: str, *, dialled: bool) -> None:
+    def __init__(self, host: "Host", other: "Host", address: str, dial: "Dial | None" = None) -> None:
         self.host = host
         self.address = address
-        self.dialled = dialled
+        self.dialled = dial is not None
+        self.rtt_s = 0.0  # from our `Hello` to its answer
+        self._dial = dial
+        self._hello_s = 0.0
         self.state = "hello"
         self.ours: Hello
         self.theirs: Hello | None = None
@@ -172,7 +177,7 @@ class Endpoint:
         self.lingers = False  # A node that stops keeps its socket open until the peer has closed its end.
         self.peer_end: Endpoint
         self.peer_name = ""
-        self._full = False  # writing waits for the peer to read
+        self.is_full = False  # writing waits for the peer to read
         self._garbage: bytes | None = None
         self._reader = FrameReader()
         way = (host.address, other.address)
@@ -191,8 +196,8 @@ class Endpoint:
 
     def write(self) -> None:
         while self.state == "up":
-            self._full = self._out.is_full
-            data = b"" if self._full else self.outbox.next_write()
+            self.is_full = self._out.is_full
+            data = b"" if self.is_full else self.outbox.next_write()
             if not data:
                 return
             self._send(self._without_lost(data) if self.host.world.loss else data)
@@ -255,7 +260,7 @@ class Endpoint:
 
     def was_read(self, count_bytes: int) -> None:
         self._out.unread_bytes -= count_bytes
-        if self._full:
+        if self.is_full:
             self.write()
 
     def unpunished(self, data: bytes) -> bool:
@@ -297,6 +302,8 @@ class Endpoint:
 
     def begin(self) -> None:
         """The dialling side speaks first."""
+        if self.state == "over":
+            return
         world, host = self.host.world, self.host
         self.ours = host.hello(self.peer_end.host.address.rpartition(":")[0])
         world.at(world.now_s + HANDSHAKE_TIMEOUT_S, lambda: host.do(self._expire))
@@ -311,6 +318,7 @@ class Endpoint:
 
     def _say_hello(self) -> None:
         if self.state == "hello":
+            self._hello_s = self.host.world.now_s
             self._send(encode(self.ours))
 
     def _met(self, theirs: Hello) -> None:
@@ -324,10 +332,11 @@ class Endpoint:
                 )
             self._fail(*refusal)
         elif self.dialled:
+            self._dial.succeed()
             self._send(encode(Ready()))
             self._up()
         else:
-            self._send(encode(self.ours))
+            self._say_hello()
             self.state = "ready"
 
     def _judge(self, theirs: Hello) -> tuple[str, str] | None:
@@ -338,6 +347,7 @@ class Endpoint:
     def _up(self) -> None:
         assert self.theirs is not None
         self.state = "up"
+        self.rtt_s = self.host.world.now_s - self._hello_s
         self.peer_name = self.peer.hex()[:4]
         if not self.dialled:
             self.address = f"{self.peer_end.host.address.rpartition(':')[0]}:{self.theirs.port}"
@@ -355,7 +365,7 @@ class Endpoint:
             known = there if code == "duplicate" else None
             is_self = code == "self" and there == self.ours.node_id
             refused = code not in ("failed", "duplicate") and not is_self
-            self.host.feed(io.DialFailed(self.address, reason, known, is_self, refused))
+            self._dial.fail(io.DialFailed(self.address, reason, known, is_self, refused))
 
     # --- the end ----------------------------------------------------------------------------------------
 
@@ -391,28 +401,63 @@ class Endpoint:
             self._over()
 
 
-def dial(host: "Host", address: str) -> None:
-    """Connect to an address and begin the handshake. If this fails, the engine gets `DialFailed`."""
-    world = host.world
+class Dial:
+    """Stands in for `Connector.dial`: an overdue dial is reported as failed, but may still become a link."""
 
-    def failed(reason: str, after_s: float) -> None:
-        world.at(world.now_s + after_s, lambda: host.deliver(io.DialFailed(address, reason)))
+    def __init__(self, host: "Host", address: str) -> None:
+        self._host = host
+        self._address = address
+        self._began_s = host.world.now_s
+        self._endpoint: Endpoint | None = None
+        self._is_reported = False
 
-    def connected() -> None:
-        target = world.host_at(address)
-        if target is None or not host.alive:
-            host.deliver(io.DialFailed(address, "connection refused", port_closed=True))
+    def begin(self) -> None:
+        world, source = self._host.world, self._host.address
+        if not (world.passes(source, self._address) and world.passes(self._address, source)):
+            self._report_after(DIAL_S, "no answer")
             return
-        here = Endpoint(host, target, address, dialled=True)
-        there = Endpoint(target, host, host.address, dialled=False)
+        self._host.open_dials.append(self)
+        connect_s = world.delay() + world.delay() + world.thin_round_trip_s(source, self._address)
+        if connect_s >= DIAL_S:
+            self._report_after(DIAL_S, "no answer")
+        world.at(world.now_s + connect_s, self._connected)
+
+    def succeed(self) -> None:
+        """Cancel the other dials of this address."""
+        self._is_reported = True
+        self._host.open_dials.remove(self)
+        for rival in [dial for dial in self._host.open_dials if dial._address == self._address]:
+            self._host.open_dials.remove(rival)
+            rival._report_after(0, "no handshake")
+            if rival._endpoint is not None:
+                rival._endpoint.vanish(power=True)
+
+    def fail(self, failed: io.DialFailed) -> None:
+        self._host.open_dials.remove(self)
+        self._report(failed)
+
+    def _connected(self) -> None:
+        host, world = self._host, self._host.world
+        if self not in host.open_dials:
+            return
+        target = world.host_at(self._address)
+        if target is None or not host.alive:
+            self.fail(io.DialFailed(self._address, "connection refused", port_closed=True))
+            return
+        self._report_after(max(DIAL_S, HANDSHAKE_RTTS * (world.now_s - self._began_s)), "no handshake")
+        here = self._endpoint = Endpoint(host, target, self._address, self)
+        there = Endpoint(target, host, host.address)
         here.peer_end, there.peer_end = there, here
         for end in (here, there):
             end.host.endpoints.append(end)
             end.host.do(end.begin)
 
-    thin_s = world.thin_round_trip_s(host.address, address)
-    passes = world.passes(host.address, address) and world.passes(address, host.address)
-    if not passes or thin_s >= HANDSHAKE_TIMEOUT_S:
-        failed(f"no answer within {HANDSHAKE_TIMEOUT_S:.0f} s", HANDSHAKE_TIMEOUT_S)
-    else:
-        world.at(world.now_s + world.delay() + world.delay() + thin_s, connected)
+    def _report_after(self, seconds: float, reason: str) -> None:
+        failed = io.DialFailed(self._address, f"{reason} within {seconds:.0f} s")
+        world = self._host.world
+        world.at(world.now_s + seconds, partial(self._host.do, partial(self._report, failed)))
+
+    def _report(self, failed: io.DialFailed) -> None:
+        if not self._is_reported or failed.refused or failed.is_self or failed.node_id:
+            self._is_reported = True
+            self._host.deliver(failed)

@@ -8,7 +8,7 @@ from msgspec import structs
 from cluster.membership.clock_disputes import ClockDisputes
 from node.data.clock_watch import CHECK_S, ClockWatch
 from tests.sim.notify.house import HouseHost
-from tests.sim.wire import dial
+from tests.sim.wire import Dial
 
 
 class ClockHost(HouseHost):
@@ -36,7 +36,7 @@ class ClockHost(HouseHost):
 
     def clock_jumped(self, by_ms):
         for address in self.clock_disputes.jumped(by_ms, self.now()):
-            dial(self, address)
+            Dial(self, address).begin()
         if by_ms < 0:
             self.world.at(self.world.now_s, partial(self.do, self._reload))
 

@@ -41,6 +41,17 @@ def test_an_upload_ends_no_link(queue_s):
     sites.converge(3 * queue_s)
 
 
+def test_an_idle_link_outlasts_the_backoff_of_tcp_when_others_suddenly_fill_the_queue():
+    """No round trip can warn of it: the first ping that meets the full queue is dropped, five times."""
+    sites, vps, shop = linked(256, 150, 1)
+    links = dict(vps.links), dict(shop.links)
+    sites.cut()
+    sites.world.run(13)
+    sites.heal()
+    sites.world.run(10)
+    assert (vps.links, shop.links) == links
+
+
 def test_nodes_link_beside_an_upload():
     sites, _, _ = linked(2000, 150, 6)
     sites.uplink.upload_since_s = sites.world.now_s
@@ -135,6 +146,21 @@ def test_a_slow_peer_stalls_no_repair_between_others(count, length):
     (missed,) = neighbour.store_unannounced(sites.texts(1))
     assert arrives(vps, missed.digest, 45)
     assert len(vps) <= count
+
+
+@pytest.mark.parametrize("mesh", [(64, 48), (4, 3)], ids=["full mesh", "partial views"])
+def test_a_new_node_copies_from_one_far_peer_at_a_time(mesh):
+    sites = Sites(256, 150, 1)
+    sites.world.mesh = mesh
+    hosts = [sites.start("vps") for _ in range(6)]
+    sites.await_links(60)
+    hosts[0].post(sites.texts(200, 5_000))
+    sites.converge(5)
+
+    sites.start("shop")
+    sites.converge(50)
+    sites.world.run(10)
+    assert sites.downlink.carried_bytes < 1.2 * 200 * 5_000
 
 
 def test_urgent_records_overtake_a_burst_and_keep_their_order():
