@@ -124,13 +124,12 @@ class Engine:
         self._contacts = ContactLog(
             self.membership, self.roster, self._reconciliation, config.saved, self.registry.awaited
         )
-        awaited = self.tokens.awaited, self.registry.awaited
         self._readiness = Readiness(
             self.membership,
             self.hyparview,
             self._reconciliation,
             config.join_timeout_s,
-            awaited,
+            (self.tokens.awaited, self.registry.awaited),
             waits_to_be_found=config.waits_to_be_found,
         )
         self._membership_s: float | None = None  # set by `_links_changed`

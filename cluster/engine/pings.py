@@ -87,7 +87,8 @@ class Pings:
         _note_round_trip(peer, rtt_s)
         _note_status(peer, pong, now)
         peer.offset_ms = min(peer.offset_ms, peer.least_offset_ms + round(rtt_s * 1000))
-        peer.pinged_s = now.s
+        # A peer that sends much hears only our pings, so its late pong must not postpone the next one.
+        peer.pinged_s = max(peer.pinged_s, sent.sent_s)
         same = self._reconciliation.fingerprint(*sent.window_ms) == pong.fingerprint
         table = self._link_state.table_for(node_id) if pong.topology_differs else []
         return table + self._compare(node_id, same, now)

@@ -1,7 +1,7 @@
 """The linked peers: admission of links, failure detection and bans.
 
 A failed machine or network only falls silent. So a silent peer is pinged after 2 to 5 s, and its link is
-closed 4 s later.
+closed 4 s later on a LAN.
 
 Slow is not lost. Each timeout on a link is named by its value on a LAN, and `Peer.timeout_s` stretches it by
 the link's round trip. It counts from the last progress, which includes a part of a frame.
@@ -36,6 +36,9 @@ HIGHER_ID_PINGS_LATER_S = 0.5
 PING_BUSY_S = 5.0
 # From when the ping was due. The peer is suspected after half of the time.
 CLOSE_AFTER_S = 4.0
+# The same beyond a LAN. Other connections can fill a router's queue before any round trip shows it. It then
+# drops the ping, and TCP's fifth retransmission comes after about 11 s.
+FAR_CLOSE_AFTER_S = 15.0
 
 # A timeout lets TCP lose a segment twice: it waits one RTO, then two, and the answer takes a fourth.
 TIMEOUT_RTOS = 4
@@ -81,7 +84,7 @@ class Peer:
     dialled: bool  # whether this node made the connection
     up_s: float  # when the link came up
     heard_s: float  # when the peer last sent something
-    pinged_s: float  # when a ping from either side was last answered
+    pinged_s: float  # when we last sent a pong, or a ping that was answered
     ping_later_s: float = 0.0  # how much longer we wait before a ping than the peer does
     quiet_s: float = PING_AFTER_S  # how long the peer may be silent before we ping it
     ping_seq: int = 0  # the number of our last ping
@@ -111,13 +114,22 @@ class Peer:
 
     @property
     def close_s(self) -> float:
-        return self.heard_s + self.quiet_s + self.timeout_s(CLOSE_AFTER_S)
+        return self.heard_s + self.quiet_s + self._close_after_s
+
+    @property
+    def _close_after_s(self) -> float:
+        # A ping must have measured the link, because the CPU of a starting node slows the handshake.
+        is_far = self.rtt_ms is not None and self.round_trip.least_s > LOCAL_RTT_S_MAX
+        return self.timeout_s(FAR_CLOSE_AFTER_S if is_far else CLOSE_AFTER_S)
 
     @property
     def is_slow(self) -> bool:
         """Whether the link is anything but fast and local."""
-        trip = self.round_trip
-        return trip.least_s > LOCAL_RTT_S_MAX or max(trip.smoothed_s, self._pong_late_s) > CROWDED_RTT_S
+        return self.round_trip.least_s > LOCAL_RTT_S_MAX or self.is_crowded
+
+    @property
+    def is_crowded(self) -> bool:
+        return max(self.round_trip.smoothed_s, self._pong_late_s) > CROWDED_RTT_S
 
     @property
     def _pong_late_s(self) -> float:
@@ -140,7 +152,7 @@ class Peer:
         return max(due_s, min(self.close_s, self.frame_s + FRAME_S_MAX))
 
     def state(self, now_s: float) -> str:
-        return "suspect" if now_s - self.heard_s >= self.quiet_s + self.timeout_s(CLOSE_AFTER_S) / 2 else "up"
+        return "suspect" if now_s - self.heard_s >= self.quiet_s + self._close_after_s / 2 else "up"
 
 
 class Membership:

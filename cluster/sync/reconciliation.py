@@ -242,8 +242,7 @@ class Reconciliation:
         items = self._holdings.window(session.lower_ms, session.upper_ms)
         try:
             _check_length(message.message)
-            announced_max = SLOW_ANNOUNCED_MAX if self._peers[peer].is_slow else ANNOUNCED_MAX
-            have_max = min(max(announced_max - session.announced, 0), IHAVE_DIGESTS_MAX)
+            have_max = min(max(_announced_max(self._peers[peer]) - session.announced, 0), IHAVE_DIGESTS_MAX)
             step = _negentropy(items).reconcile(message.message, have_max)
         except NegentropyError as error:
             del self._sessions[session.peer]
@@ -428,6 +427,12 @@ class Reconciliation:
         history.next_s = now.s + history.retry_s
         history.retry_s = min(history.retry_s * 2, RETRY_S_MAX)
         return self._next(now)
+
+
+def _announced_max(peer: Peer) -> int:
+    if peer.is_crowded:
+        return 0  # What it lacks may wait in our outbox, and only its own sessions leave that out.
+    return SLOW_ANNOUNCED_MAX if peer.is_slow else ANNOUNCED_MAX
 
 
 def _negentropy(items: Items) -> Negentropy:

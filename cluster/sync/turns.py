@@ -64,7 +64,10 @@ class Turns:
         """Return whether both are behind slow links, and exchange their records without this node."""
         if not (self._peers[peer].is_slow and self._peers[other].is_slow):
             return False
-        return peer == other or any(
+        # With partial views nobody lists its neighbours, and all nodes have other paths to each other.
+        if peer == other or not self._topology.neighbours(other):
+            return True
+        return any(
             node != self._topology.node_id and (node == peer or node in self._topology.neighbours(peer))
             for node in self._topology.neighbours(other)
         )

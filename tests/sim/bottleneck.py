@@ -1,7 +1,7 @@
 """One direction of a thin link: a router's queue that drains at a fixed rate.
 
 All connections that cross it share the queue. As with CUBIC, a sender with enough data keeps the queue full.
-Slow start is not simulated, and packets are lost only beside an upload.
+As in slow start, the senders fill it at twice the rate of the link. Packets are lost only beside an upload.
 """
 
 from math import ceil
@@ -29,14 +29,17 @@ class Bottleneck:
         self._queue_s = queue_s
         self._rng = rng
         self._empty_s = 0.0  # when the nodes' last queued byte leaves
+        self._entered_s = 0.0  # when it has entered the queue
 
     def carry(self, payload_bytes: int, now_s: float) -> float:
         """Queue a part, and return when it arrives."""
         size = payload_bytes + HEADER_BYTES * max(ceil(payload_bytes / PACKET_BYTES), 1)
         self.carried_bytes += size
         share = 1.0 if self.upload_since_s is None else 0.5
+        sending_s = size / (self.bytes_per_s * share)
+        self._entered_s = max(self._entered_s, now_s) + sending_s / 2
         upload_s = self._upload_s(now_s)
-        self._empty_s = max(self._empty_s, now_s + upload_s) + size / (self.bytes_per_s * share)
+        self._empty_s = max(self._empty_s, now_s + upload_s) + sending_s
         arrival_s = self._empty_s + self._one_way_s
         if upload_s == self._queue_s and self._rng.random() < UPLOAD_LOSS:
             arrival_s += self._queue_s + 2 * self._one_way_s + RTO_MARGIN_S
@@ -45,7 +48,7 @@ class Bottleneck:
     @property
     def room_s(self) -> float:
         """When the queue has room for the next part."""
-        return self._empty_s - self._queue_s
+        return max(self._empty_s - self._queue_s, self._entered_s)
 
     def delay_s(self, now_s: float) -> float:
         """Return how long a small packet takes now."""

@@ -390,7 +390,8 @@ class Host(StoreReplica):
             frames = PushFrames(batch, effect.origin, effect.mesh)
             for peer in effect.peers:
                 link = self._link(peer, "a push")
-                for frame in frames.for_link(is_idle=not link.is_full, compresses=False):
+                is_idle = not (link.is_full or link.outbox.queued_bytes)
+                for frame in frames.for_link(is_idle=is_idle, compresses=False):
                     if not link.outbox.push(frame.data, overtakes=frame.overtakes):
                         self.world.totals["degraded"] += len(frame.records)
                         digests = [record.digest for record in frame.records]

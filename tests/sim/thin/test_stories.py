@@ -52,6 +52,15 @@ def test_an_idle_link_outlasts_the_backoff_of_tcp_when_others_suddenly_fill_the_
     assert (vps.links, shop.links) == links
 
 
+def test_late_pongs_do_not_silence_the_receiver_of_a_burst():
+    """The path is so short that it has the timeouts of a LAN."""
+    sites, vps, shop = linked(256, 1, 1)
+    shop.post(sites.texts(300, 5_000))
+    receiver = shop.engine.membership.peers[vps.node_id]
+    assert not sites.world.run_until(lambda: sites.world.now_s - receiver.heard_s >= 6, 60)
+    assert len(vps) == 300
+
+
 def test_nodes_link_beside_an_upload():
     sites, _, _ = linked(2000, 150, 6)
     sites.uplink.upload_since_s = sites.world.now_s
