@@ -38,7 +38,7 @@ PROBE_S = 1.5
 # How long a probe waits for each of its round trips, of which HTTPS needs three.
 PROBE_STEP_S = 5.0
 
-# A probe is late once it has taken this many times as long as that of another node.
+# On a slow link, a probe is late once it has taken this many times as long as that of another node.
 _LATE_FACTOR = 2
 
 # The other nodes are probed only if the quiet node takes longer than this.
@@ -230,8 +230,10 @@ class NodeHealth:
         known = self._known[address.label]
         for each in others:
             other = self._known[each.label]
+            # If the other probe fits into one wait, the caller's `PROBE_S` was time enough.
+            is_fast = _HEAD_START_S + other.probe_took_s <= PROBE_S
             is_late = time.monotonic() - known.doubted_s >= _LATE_FACTOR * other.probe_took_s
-            if other.heard_s >= known.doubted_s and (is_late or not known.is_probed):
+            if other.heard_s >= known.doubted_s and (is_fast or is_late or not known.is_probed):
                 return True
         return False
 
