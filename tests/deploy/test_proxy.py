@@ -120,6 +120,7 @@ def proxy(
     local = {
         "/etc/letsencrypt/live/dayfly.example/fullchain.pem": certificate,
         "/etc/letsencrypt/live/dayfly.example/privkey.pem": key,
+        "/var/log/nginx": folder,
         "listen 443": f"listen 127.0.0.1:{port}",
         "listen [::]:443": f"listen 127.0.0.6:{port}",
         "server_name dayfly.example": "server_name localhost",
@@ -189,7 +190,6 @@ def in_chromium(site: Site, health: str, posts: bool) -> None:
             expect(page.locator("#health-words")).to_contain_text(health, timeout=30_000)
             expect(page.locator("#trouble")).to_have_text("" if posts else re.compile(health))
             if posts:
-                page.click("#post-open")
                 page.fill("#post-raw", "from the page")
                 page.click("#post-send")
                 expect(page.locator(".row", has_text="from the page")).to_have_count(1, timeout=30_000)
@@ -206,6 +206,14 @@ def test_the_dashboard_posts_and_follows(site) -> None:
 def test_the_dashboard_says_if_only_its_websocket_fails(tmp_path) -> None:
     with running("nginx", tmp_path, site=re.sub(r".*set_header (Upgrade|Connection).*", "", SITE)) as site:
         in_chromium(site, "its WebSocket fails", posts=False)
+
+
+def test_nginx_logs_no_query(tmp_path) -> None:
+    with running("nginx", tmp_path) as site:
+        site.ask(1, "GET", "/healthz?auth=secret")
+        log = tmp_path / "dayfly.log"
+        wait_until(lambda: "GET /healthz" in log.read_text(), "the request is logged")
+        assert "secret" not in log.read_text()
 
 
 def test_feeds_are_not_buffered(site) -> None:

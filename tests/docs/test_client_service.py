@@ -1,58 +1,126 @@
-"""The FastAPI service of docs/client.md, under a real uvicorn."""
+"""The examples of docs/services.md, under a real uvicorn and a real gunicorn."""
 
+import json
 import re
 import signal
-import subprocess
 import sys
-from contextlib import ExitStack, closing, suppress
+from contextlib import chdir, closing
 from http.client import HTTPConnection
 
 import pytest
 
-from dayfly import Client
-from tests.api.nodes import lone_node
+from tests.dayfly.commands import COMMAND
+from tests.docs.pages import closed_cluster
 from tests.processes import ROOT, free_port, wait_until
+from tests.programs import running
 
 pytestmark = pytest.mark.heavy
 
+FASTAPI, DJANGO, GUNICORN = re.findall(r"```py\n(.*?)```", (ROOT / "docs/services.md").read_text(), re.DOTALL)
 
-def ask(port, method, path):
-    with suppress(ConnectionError), closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
-        connection.request(method, path)
-        return connection.getresponse().read().decode()
+# The rest of a Django project. It shares its table with the FastAPI service.
+MODELS = """
+from django.db import models
+
+class Setting(models.Model):
+    name = models.TextField(primary_key=True)
+    value = models.TextField()
+
+    class Meta:
+        db_table = "settings"
+"""
+PROJECT = """
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.http import JsonResponse
+from django.urls import path
+
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "../shop.db"}
+settings.configure(ROOT_URLCONF=__name__, INSTALLED_APPS=["shop"], DATABASES={"default": database})
+application = get_wsgi_application()
+from shop import cached
+
+def view(request, name):
+    if request.method == "PUT":
+        cached.write(name, request.GET["value"])
+    return JsonResponse({"value": cached.read(name)})
+
+urlpatterns = [path("settings/<name>", view)]
+"""
 
 
-def test_two_instances_share_changes_and_flags_and_stop_while_their_node_is_silent(tmp_path):
-    (code,) = re.findall(r"```py\n(.*?)```", (ROOT / "docs/client.md").read_text(), re.DOTALL)
-    (tmp_path / "shop.py").write_text(code)
-    with lone_node() as node, ExitStack() as stack:
-        client = Client(node.url)
-        client.set("app/flags/sale", "on")
-        one, other = free_port(), free_port()
-        servers = []
-        for port in (one, other):
-            command = [sys.executable, "-m", "uvicorn", "shop:app", "--port", str(port)]
-            environment = {"NODES": node.url, "PYTHONPATH": str(ROOT)}
-            server = subprocess.Popen(
-                command, cwd=tmp_path, env=environment, stderr=subprocess.PIPE, text=True
-            )
-            servers.append(stack.enter_context(server))
-            stack.callback(server.kill)
-        wait_until(lambda: ask(one, "GET", "/") and ask(other, "GET", "/"), "both instances answer")
+def ask(port, method, query=""):
+    with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+        connection.request(method, f"/settings/sale{query}")
+        response = connection.getresponse()
+        return response.status, json.loads(response.read())
 
-        ask(one, "PUT", "/prices/tea?cents=300")
-        assert ask(other, "GET", "/prices/tea") == "150"
-        client.retract_series("app/flags/sale")
-        wait_until(lambda: ask(other, "GET", "/prices/tea") == "300", "the sale has ended")
-        ask(one, "PUT", "/prices/tea?cents=400")
-        wait_until(lambda: ask(other, "GET", "/prices/tea") == "400", "the cached price is dropped")
 
-        node.signal(signal.SIGSTOP)
-        for server, number in zip(servers, (signal.SIGINT, signal.SIGTERM), strict=True):
-            server.send_signal(number)
-            # The limit allows for a busy machine. A wait for the node would take 35 s.
-            waited_s = wait_until(lambda: server.poll() is not None, "uvicorn has ended", 15)  # noqa: B023
-            print(f"{number.name}: stopped after {waited_s:.2f} s")
-            log = server.stderr.read()
-            assert "Application shutdown complete" in log
-            assert "Traceback" not in log
+def test_both_services_outlive_a_late_start_a_replaced_token_and_a_restart(tmp_path):
+    (tmp_path / "site/shop").mkdir(parents=True)
+    for name, code in {
+        "shop.py": FASTAPI,
+        "site/shop/cached.py": DJANGO,
+        "site/shop/models.py": MODELS,
+        "site/project.py": PROJECT,
+        "site/gunicorn.conf.py": GUNICORN,
+    }.items():
+        # On a busy machine, a node may need longer to answer.
+        (tmp_path / name).write_text(code.replace("timeout_s=5", "timeout_s=60"))
+    ports = (free_port(), free_port())
+
+    def wait_for_value(value):
+        wait_until(
+            lambda: all(ask(port, "GET")[1] == {"value": value} for port in ports), f"both have {value}"
+        )
+
+    def change_through_each():
+        for port in ports:
+            assert ask(port, "PUT", f"?value={port}")[0] == 200
+            wait_for_value(str(port))
+
+    def wait_for_log(text, count=1):
+        wait_until(
+            lambda: all(each.log.read_text().count(text) >= count for each in (uvicorn, gunicorn)), text
+        )
+
+    with closed_cluster(tmp_path, "nas") as (nas,):
+        add_token = "umask 077; dayfly token add %s --post app/ --read app/ > new; mv new token.txt"
+        nas.type(add_token % "first")
+        nas.kill()
+        environment = nas.environment | {
+            "NODES": nas.url,
+            "TOKEN": f"file:{nas.home}/token.txt",
+            "PYTHONPATH": str(ROOT),
+        }
+        asgi = f"-m uvicorn shop:app --no-access-log --port {ports[0]}".split()
+        wsgi = f"-m gunicorn project --preload --bind 127.0.0.1:{ports[1]}".split()
+        with (
+            chdir(tmp_path),
+            running(sys.executable, *asgi, port=ports[0], **environment) as uvicorn,
+            chdir("site"),
+            running(sys.executable, *wsgi, port=ports[1], **environment) as gunicorn,
+            chdir(ROOT),
+        ):
+            wait_for_log("has failed")
+            nas.start()
+            wait_for_log("is back")
+            change_through_each()
+
+            nas.type("dayfly token revoke first")
+            wait_for_log("cannot follow changes")
+            nas.type(add_token % "second")
+            change_through_each()
+
+            nas.kill()
+            assert ask(ports[0], "PUT", "?value=unannounced")[0] == 503
+            wait_for_value("unannounced")
+            with running(*COMMAND, "up", "--multicast", "off", port=nas.port, **nas.environment) as node:
+                wait_for_log("is back", 2)
+                change_through_each()
+
+                node.process.send_signal(signal.SIGSTOP)
+                for server in (uvicorn, gunicorn):
+                    server.process.send_signal(signal.SIGTERM)
+                    server.process.wait(25)  # A wait for the frozen node would take 35 s.
+            assert "Application shutdown complete" in uvicorn.log.read_text()

@@ -11,6 +11,7 @@ from contextlib import chdir
 
 import pytest
 
+from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND
 from tests.docs.pages import Machine, closed_cluster, following
 from tests.doctor import PATIENT_DOCTOR
@@ -155,13 +156,17 @@ def test_dashboard(nas):
 
 
 def test_client(nas):
+    """The examples without a token get an open node, as the launcher's are."""
     (nas.home / "report.pdf").write_text("figures")
     nas.type("cp .config/dayfly/keys/https.crt nodes.crt")
     places = {
         "nas.local:8080": f"127.0.0.1:{free_port()}",
         "pi.local": "127.0.0.1",
     }
-    with following("docs/client.md", nas, places) as page:
+    with (
+        lone_node() as node,
+        following("docs/client.md", nas, places | {"http://127.0.0.1:8080": node.url}) as page,
+    ):
         assert page.run("import Client") == "Door the door is open\n"
         assert page.run("reach.ok") == "1 of 1\n"
         assert page.run("client.watch") == "the door is closed\n"
