@@ -53,6 +53,7 @@ class Sites:
             arguments += ["--join", f"{self.link.hosts[0].address}:{PEER_PORT}"]
         node = HostNode(self.link.hosts[side], arguments, HTTP_PORT + number, None)
         node.code = self._codes[side]
+        node.forked = False
         node.log.unlink()
         node.log = self._folder / f"{name}.log"
         self._stack.callback(node.kill)
