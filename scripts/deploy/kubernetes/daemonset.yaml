@@ -51,11 +51,11 @@ spec:
           ports:
             - {name: http, containerPort: 8080}
             - {name: peer, containerPort: 7946}
-          # A node answers after it has read its disk.
+          # A node answers after it has read its disk. A restart would only begin again, so this allows a day.
           startupProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 2
-            failureThreshold: 150
+            failureThreshold: 43200
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 5
