@@ -81,7 +81,7 @@ class Restorer:
         self._directory = directory
         self._store = store
         self._loss = loss
-        self._bad_rows: dict[bytes, int] = {}  # by row key, when the record has expired at the latest
+        self._bad_rows: dict[bytes, int] = {}  # by row key, the latest time stamp that it can have had
         self._latest_ms = wall_ms  # the newest time stamp, if the clock is behind that
         self._ttl_ms = ttl_ms
         self._wall_ms = wall_ms
@@ -155,7 +155,7 @@ class Restorer:
     def _live_records(self, file: JournalFile) -> Generator[Record]:
         """Yield the intact records, and collect the bad rows. Raises sqlite3.DatabaseError."""
         last = self._living_from
-        # The time in a bad row's key may be wrong, so the next intact record bounds its expiry.
+        # The time in a bad row's key may be wrong, so the next intact record bounds it.
         undated: list[bytes] = []
         newest = None
         with closing(file.rows(last)) as rows:
@@ -165,12 +165,12 @@ class Restorer:
                     undated.append(last)
                     continue
                 while undated:
-                    self._bad_rows[undated.pop()] = record.time_stamp + self._ttl_ms
+                    self._bad_rows[undated.pop()] = record.time_stamp
                 newest = record
                 yield record
         if newest is not None:
             self._latest_ms = max(self._latest_ms, newest.time_stamp)
-        self._bad_rows |= dict.fromkeys(undated, self._latest_ms + self._ttl_ms)
+        self._bad_rows |= dict.fromkeys(undated, self._latest_ms)
 
     def _note_bad_rows(self, file: JournalFile) -> None:
         """Add the bad rows to the loss, and have them deleted: no retraction could find their texts."""
@@ -181,8 +181,8 @@ class Restorer:
                 if record is None:
                     keys.append(checked_key(key, b""))
                     self._loss.add_unknown(self._latest_ms + self._ttl_ms)
-        for key, end_ms in self._bad_rows.items():
-            self._loss.add(key[TIME_BYTES:], end_ms)
+        for key, stamp_ms in self._bad_rows.items():
+            self._loss.add(key[TIME_BYTES:], stamp_ms + self._ttl_ms)
         self.replaced += keys
         if keys:
             self.report.damage = f"saved records that do not match their SHA-256: {len(keys)}"

@@ -1,12 +1,13 @@
 """What a start and the cleaner do about damage, and how long the loss is told."""
 
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
+from random import Random
 
 import pytest
 
 from node.apps.alerts.members.health_checks import journal_finding
-from storage import StoreLimits
+from storage import StoreLimits, StoreUnreadable
 from storage.journal.file import Ending, JournalFile, create_journal, row_key
 from tests.storage.journals import (
     T0,
@@ -185,3 +186,23 @@ def test_a_clock_that_is_behind_keeps_the_next_record_of_an_id_until_a_retractio
         add(store, tombstone)
         assert store.take_successors(new.time_stamp) == []
     assert rows(tmp_path) == [row_key(tombstone)]
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_after_any_damage_a_store_has_all_records_or_says_so(tmp_path, journal, seed):
+    content = bytearray(journal.read_bytes())
+    rng = Random(seed)
+    if seed % 3:
+        content[rng.randrange(len(content))] ^= rng.randrange(1, 256)
+    else:
+        at = rng.randrange(0, len(content), 8_192)
+        content[at : at + 8_192] = bytes(8_192)
+    for start in range(3):
+        with closing(open_journal(tmp_path, limits=StoreLimits(memory_bytes=0))) as store:
+            if start == 0:
+                rewrite_in_place(store, journal, content)
+            found = []
+            with suppress(StoreUnreadable):
+                found = held(store)
+            assert set(found) <= set(RECORDS)
+            assert found == RECORDS or trouble(store)
