@@ -100,8 +100,8 @@ class ProblemView(msgspec.Struct, frozen=True, omit_defaults=True):
     tells people what is wrong and what to do. Only the error `retracted` has `expires_at`: the time from
     which the id can be used again, in Unix milliseconds. `stored` has the ids of the files of a form that
     were stored before the error, in the order of the form. `subcode` tells cases of one code apart:
-    `no-route` (of `not-found`), `files-max` (of `too-large`), `unchanged` (of `not-durable`), and
-    `failure-posted` (a report's alarm was refused, but its failure was taken)."""
+    `no-route` (of `not-found`), `files-max` (of `too-large`), `unchanged` and `counted` (of `not-durable`),
+    and `failure-posted` (a report's alarm was refused, but its failure was taken)."""
 
     type: str
     title: str

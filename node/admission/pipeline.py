@@ -205,24 +205,34 @@ class Admission:
         self._bus.publish(_retracted(made, answer.loser, ""), RecordStored(answer.seq, made, ""), *notes)
         return Submission(PostResult.STORED, made, held=held is not None)
 
-    def write_error(self, wall_ms: int) -> Submission | None:
+    def write_error(self, wall_ms: int, *, needs_disk: bool = True) -> Submission | None:
         """Return the refusal that any post with attributes would get now."""
         if error := self.clock_error(wall_ms):
             return self._wrong_clock(error)
         if old_peer := self._old_peer():
             return self.refuse(_too_old(old_peer))
-        error = self._store.trouble
-        return self._full("not-durable", f"{error}; nothing was stored") if error else None
+        if needs_disk and (error := self._store.trouble):
+            return self._full("not-durable", f"{error}; nothing was stored")
+        return None
 
-    def dry_run(self, posted: PostedRecord, wall_ms: int, *, is_alert: bool = False) -> Record | Submission:
+    def dry_run(
+        self, posted: PostedRecord, wall_ms: int, *, is_alert: bool = False, needs_disk: bool = True
+    ) -> Record | Submission:
         """Return the record that a post with attributes would be now, or its refusal. Store nothing.
 
         Args:
             is_alert: it is a check's alarm, failure or recovery, which custom validators do not judge.
+            needs_disk: False if it is meant for `store_own` even while the disk fails.
         """
-        return (
-            self.write_error(wall_ms) or self._validate((posted,), [wall_ms], wall_ms, is_alert=is_alert)[0]
-        )
+        if refusal := self.write_error(wall_ms, needs_disk=needs_disk):
+            return refusal
+        (made,) = self._make((posted,), (wall_ms,), wall_ms)
+        if isinstance(made, Submission):
+            return made
+        verdict = self._chain.check(made, wall_ms)
+        if verdict.outcome is Outcome.ACCEPT and not is_alert:
+            verdict = self._custom.check_posted(made, wall_ms)
+        return made if verdict.outcome is Outcome.ACCEPT else self.refuse(verdict)
 
     def make_own(self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int) -> Record | Submission:
         """Return the record that `store_own` would store, or its refusal."""
@@ -300,12 +310,12 @@ class Admission:
         return [RecordStored(answer.seq, note, "")] if isinstance(answer, Inserted) else []
 
     def _validate(
-        self, posts: Sequence[PostedRecord], stamps: list[int], wall_ms: int, *, is_alert: bool = False
+        self, posts: Sequence[PostedRecord], stamps: list[int], wall_ms: int
     ) -> list[Record | Submission]:
         made = self._make(posts, stamps, wall_ms)
         records = [record for record in made if isinstance(record, Record)]
         verdicts = self._chain.check_many(records, wall_ms)
-        if self._custom.names and not is_alert:
+        if self._custom.names:
             verdicts = _check_accepted(self._custom.check_posted, records, verdicts, wall_ms)
         if not self._store.trouble and verdicts.count(ACCEPT) == len(posts):
             return made

@@ -2,7 +2,7 @@
 
 from typing import Literal
 
-Subcode = Literal["", "no-route", "files-max", "unchanged", "failure-posted"]
+Subcode = Literal["", "no-route", "files-max", "unchanged", "counted", "failure-posted"]
 
 # Nodes up to 0.2.0 send no subcode. Their messages can no longer change, so these fragments identify the
 # cases. This table is the only place where a client reads a node's wording.

@@ -139,6 +139,10 @@ async def _plan(
         warning = "; ".join(filter(None, (changed, take_warning(node, made.records[-1]))))
         waiter.ask([digest])
         error = await node.wait_until_safe(made.records, hand_off=needs_handoff(wait))
+        if error and made.plan.expects and made.failure_refused is None:
+            await waiter.wait()  # The client asks the next node, which must know the report as a repeat.
+            detail = f"{error}; the report counts, but this node has not saved it yet"
+            raise Problem("not-durable", "; ".join(filter(None, (detail, warning))), subcode="counted")
         if error:
             raise not_saved(error, warning)
         if made.plan.expects:

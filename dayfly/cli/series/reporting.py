@@ -63,6 +63,8 @@ def run_and_report(
     except _REPORT_ERRORS as error:
         if failure:
             _tell(f"the command failed, and its report had a problem: {error}")
+        elif isinstance(error, NodeRefused) and error.subcode == "counted":
+            _tell(f"the command succeeded, but its report had a problem: {error}")
         else:
             _tell(f"the command succeeded, but reporting that did not work: {error}")
         return outcome.code or _exit_code(error)

@@ -201,6 +201,8 @@ class Planner:
         taken_ms = {*history.replaced, *history.times_after(planned - 1)}
         while planned in taken_ms or planned + 1 in taken_ms:
             planned += 1
+        # A job that fails because it has filled the disk must still be heard.
+        needs_disk = before is None or not request.recovery_text
         notice = None
         if action == "posted":
             notice = _failure_notice(posted, request.report_id, request.failure)
@@ -208,7 +210,9 @@ class Planner:
             notice = _recovery_notice(posted, request.report_id, request.recovery_text)
         notice_record: Record | None = None
         if notice is not None:
-            checked = self._admission.dry_run(_as_value(name, notice, planned), wall_ms, is_alert=True)
+            checked = self._admission.dry_run(
+                _as_value(name, notice, planned), wall_ms, is_alert=True, needs_disk=needs_disk
+            )
             if isinstance(checked, Submission):
                 return checked
             notice_record = checked
@@ -219,7 +223,10 @@ class Planner:
             stays_ended = self._checks.was_ended(name) and bool(self._checks.limit_met(name))
             is_defined = request.schedule is not None and not stays_ended
             posted = _as_alarm(posted, is_defined=is_defined, has_failed=action is not None)
-        plan = self._make(name, posted, planned, request.due_ms, wall_ms, expects=bool(request.recovery_text))
+        expects = bool(request.recovery_text)
+        plan = self._make(
+            name, posted, planned, request.due_ms, wall_ms, expects=expects, needs_disk=needs_disk
+        )
         if isinstance(plan, Submission):
             return plan
         if plan.expects:
@@ -430,10 +437,20 @@ class Planner:
         return claimed.result is not PostResult.EXISTS
 
     def _make(
-        self, name: str, posted: PostedRecord, planned: int, due_ms: int, wall_ms: int, *, expects: bool
+        self,
+        name: str,
+        posted: PostedRecord,
+        planned: int,
+        due_ms: int,
+        wall_ms: int,
+        *,
+        expects: bool,
+        needs_disk: bool = True,
     ) -> StoredPlan | Submission:
         """Return the plan for a message, or the refusal. Nothing is stored."""
-        message = self._admission.dry_run(_as_value(name, posted, planned), wall_ms, is_alert=expects)
+        message = self._admission.dry_run(
+            _as_value(name, posted, planned), wall_ms, is_alert=expects, needs_disk=needs_disk
+        )
         if isinstance(message, Submission):
             if message.verdict is not None and message.verdict.code == "unsigned":
                 return replace(message, verdict=plan_errors.UNSIGNED)

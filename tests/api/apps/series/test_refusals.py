@@ -127,8 +127,28 @@ async def test_a_failure_without_room_says_that_the_check_has_noted_it(pass_time
 
 
 @pytest.mark.parametrize(
-    "target", [f"{JOB}?in=2h&back=new", f"{REPORT}&failure=broken", "/v1/ping/jobs/a", f"{JOB}?in=1h", JOB]
+    ("target", "state"),
+    [
+        (f"{JOB}?in=2h&back=new&", "up"),
+        (f"{REPORT}&failure=broken&", "failed"),
+        ("/v1/ping/jobs/a?", "up"),
+        ("/v1/ping/jobs/a/fail?", "failed"),
+    ],
 )
+async def test_a_report_counts_once_on_a_full_disk(pass_time, monkeypatch, target, state):
+    async with live() as it:
+        await say(it, "PUT", REPORT, "alarm")
+        fill_disk(it.node, monkeypatch, pass_time)
+        fail_commits(it.node, monkeypatch)
+        for _ in range(2):
+            problem = await refused(it, "PUT", f"{target}rid=123e4567-e89b-42d3-a456-426614174000")
+            assert (problem["code"], problem["subcode"]) == ("not-durable", "counted")
+        assert (await check_of(it))["state"] == state
+        assert len((await say(it, "GET", "/v1/checks/jobs/a"))["runs"]) == 2
+        assert len(await heard(it)) == (1 if state == "failed" else 0)
+
+
+@pytest.mark.parametrize("target", ["/v1/series/jobs/new?in=1h&back=back", f"{JOB}?in=1h", JOB])
 async def test_a_post_that_a_full_disk_refuses_leaves_the_check(pass_time, monkeypatch, target):
     async with live() as it:
         before = (await say(it, "PUT", REPORT, "alarm"))["check"]
