@@ -1,10 +1,25 @@
-"""A pytest plugin: end each run with the slowest tests, the slowest files, and the sum for each folder."""
+"""A pytest plugin: end each run with the tests, files and folders that took the most time and CPU time.
 
+A test's CPU time includes the processes that ended during it. So a node that several tests share counts
+for the last of them.
+"""
+
+import os
 from collections import Counter
+from collections.abc import Callable
 
 import pytest
 
+from tests.forked import copies_cpu_s
+
 SHOWN = 20
+
+_CPU_AT_SETUP_S = pytest.StashKey[float]()
+
+
+def _cpu_s() -> float:
+    times = os.times()
+    return times.user + times.system + times.children_user + times.children_system + copies_cpu_s()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -13,22 +28,48 @@ def pytest_configure(config: pytest.Config) -> None:
         config.option.durations_min = 1.0
 
 
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print the sums. They include set-up and waiting, so in a parallel run they exceed the time it took."""
-    files, folders = Counter(), Counter()
-    for reports in terminalreporter.stats.values():
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup(item: pytest.Item):
+    item.stash[_CPU_AT_SETUP_S] = _cpu_s()
+    return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo):
+    if call.when == "teardown":
+        item.user_properties.append(("cpu_s", _cpu_s() - item.stash[_CPU_AT_SETUP_S]))
+    return (yield)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    """Print the sums. They include set-up, and in a parallel run they exceed the time that it took."""
+    shown = config.option.durations or None
+    _print(terminalreporter, "tests", lambda test_id: test_id, shown)
+    _print(terminalreporter, "files", _file, shown)
+    _print(terminalreporter, "folders", _folder, None)
+
+
+def _file(test_id: str) -> str:
+    return test_id.partition("::")[0]
+
+
+def _folder(test_id: str) -> str:
+    return "/".join(_file(test_id).split("/")[:2])
+
+
+def _print(
+    terminal: pytest.TerminalReporter, title: str, group_of: Callable[[str], str], shown: int | None
+) -> None:
+    elapsed_s = Counter()
+    cpu_s = Counter()
+    for reports in terminal.stats.values():
         for report in reports:
             if isinstance(report, pytest.TestReport):
-                path = report.nodeid.partition("::")[0]
-                files[path] += report.duration
-                folders["/".join(path.split("/")[:2])] += report.duration
-    if len(files) > SHOWN:
-        _print(terminalreporter, f"slowest {SHOWN} files", files.most_common(SHOWN))
-    _print(terminalreporter, "sum for each folder", folders.most_common())
-
-
-def _print(terminal: pytest.TerminalReporter, title: str, rows: list[tuple[str, float]]) -> None:
-    if rows:
-        terminal.section(title)
-    for name, seconds in rows:
-        terminal.line(f"{seconds:7.1f}s {name}")
+                group = group_of(report.nodeid)
+                elapsed_s[group] += report.duration
+                cpu_s[group] += dict(report.user_properties).get("cpu_s", 0.0)
+    groups = [group for group, _ in cpu_s.most_common(shown) if elapsed_s[group] >= 1.0]
+    if groups:
+        terminal.section(f"{title} by CPU time")
+    for group in groups:
+        terminal.line(f"{cpu_s[group]:6.1f}s CPU in {elapsed_s[group]:6.1f}s {group}")

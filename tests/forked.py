@@ -44,10 +44,29 @@ _STATUS = threading.Lock()
 
 
 @cache
-def _start_server() -> None:
+def _start_server() -> int:
+    """Start the fork server, and return its process id."""
     # The server imports from its current folder, and silently leaves out what it does not find there.
     with chdir(ROOT):
         multiprocessing.forkserver.ensure_running()
+    reading, writing = _SERVER.Pipe(duplex=False)
+    with reading:
+        with writing:
+            _SERVER.Process(target=_send_parent_id, args=(writing,)).start()
+        return reading.recv()
+
+
+def _send_parent_id(pipe: Connection) -> None:
+    pipe.send(os.getppid())
+
+
+def copies_cpu_s() -> float:
+    """Return the CPU time of the copies that have ended. `os.times` lacks it: their parent is the server."""
+    if sys.platform != "linux" or not _start_server.cache_info().currsize:
+        return 0.0
+    fields = Path(f"/proc/{_start_server()}/stat").read_text().rpartition(")")[2].split()
+    user, system = fields[13:15]  # cutime and cstime in proc(5)
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
 class Forked:

@@ -5,14 +5,16 @@ import tempfile
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
 import trio
 from hypercorn.typing import ASGIFramework
 
-from api import FeedLimits, Feeds, HttpLimits, ServerStatistics, create_app, fast_topics
+from api import FeedLimits, Feeds, HttpLimits, ServerStatistics, create_app, fast_routes, fast_topics
 from api.access.rules import Access
+from api.trouble import trouble_of
 from node.admission import PostResult
 from node.node import Node
 from node.settings.config import AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX, load
@@ -148,19 +150,27 @@ async def live(
     limits: HttpLimits | None = None,
     feed_limits: FeedLimits | None = None,
     access: Access | None = None,
-    fast: bool = False,
+    fast: bool = True,
     store: Store | None = None,
     **settings: str,
 ) -> AsyncGenerator[Live]:
-    """Run a node and its HTTP server until the block ends. `fast`: publishes take the fast path."""
+    """Run a node and the product's HTTP server until the block ends. `fast=False` turns the fast path off."""
     node = make_node(store, **settings)
     feeds = Feeds(node, feed_limits)
     limits, access = limits or HttpLimits(), access or Access()
-    app = create_app(feeds, limits, ServerStatistics(), access)
+    statistics = ServerStatistics()
+    app = create_app(feeds, limits, statistics, access)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(feeds.run)
-        topics = fast_topics(app) if fast else None
-        async with running(cast("ASGIFramework", app), limits, access, fast_topics=topics) as server:
+        async with running(
+            cast("ASGIFramework", app),
+            limits,
+            access,
+            fast_routes=fast_routes(node) if fast else None,
+            fast_topics=fast_topics(app) if fast else None,
+            statistics=statistics,
+            trouble=partial(trouble_of, node),
+        ) as server:
             yield Live(node, feeds, server, access)
             feeds.close()
         node.close()

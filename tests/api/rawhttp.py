@@ -195,10 +195,13 @@ async def running(
     tls: ssl.SSLContext | None = None,
     fast_routes: Mapping[bytes, Handler] | None = None,
     fast_topics: FastTopics | None = None,
-    also_plain: bool = False,
+    statistics: ServerStatistics | None = None,
+    **options: object,
 ) -> AsyncGenerator[Running]:
-    """Run a server until the block ends."""
-    statistics, ended, stop = ServerStatistics(), trio.Event(), trio.Event()
+    """Run a server until the block ends. `options` are further arguments of `serve`."""
+    statistics = statistics or ServerStatistics()
+    ended = trio.Event()
+    stop = trio.Event()
 
     async def main(task_status: trio.TaskStatus[list[str]]) -> None:
         await serve(
@@ -208,11 +211,11 @@ async def running(
             shutdown=stop.wait,
             access=access,
             tls=tls,
-            also_plain=also_plain,
             statistics=statistics,
             fast_routes=fast_routes,
             fast_topics=fast_topics,
             task_status=task_status,
+            **options,
         )
         ended.set()
 
