@@ -27,6 +27,25 @@ LAYERS = {
     "dayfly": {"api", "node", "cluster", "storage", "eventbus", "validator"},
 }
 
+# The modules and packages in `api` and `api/apps`, lowest first. Each may import only those before it.
+API_ORDER = (
+    *("statistics", "errors", "legacy_errors", "access", "openapi", "http", "publish", "away", "trouble"),
+    *("feeds", "routes", "login", "websockets", "core_routes", "core_app"),
+    *("channel", "dashboard", "series", "notify", "status", "files", "media", "redis", "ntfy", "legacy"),
+    *("app", "__init__"),
+)
+
+# Which of these parts of `node` each may import. None may import node/node.py, which joins them all.
+NODE_PARTS = {
+    "plans": set(),
+    "values": set(),
+    "client": set(),
+    "checks": {"plans"},
+    "members": {"plans", "checks"},
+    "notify": {"plans", "checks", "members"},
+    "scheduling": {"plans", "checks", "values"},
+}
+
 # The applications. All else below `dayfly` is the core, or serves clients.
 APPLICATIONS = ("node.apps.", "api.apps.")
 # These only keep the import paths of earlier releases.
@@ -128,9 +147,21 @@ def is_pure(path: str) -> bool:
     return drivers is not None and Path(path).stem not in drivers
 
 
+def part_of(name: str) -> str:
+    """Return the part of its layer that a path or a dotted name is in: `plans` for node/apps/alerts/plans."""
+    inside = name.replace("/", ".").partition(".")[2]
+    return inside.removeprefix("apps.").removeprefix("alerts.").partition(".")[0]
+
+
+@cache
+def nodes_of(tree: ast.AST) -> list[ast.AST]:
+    """Return all nodes of a tree. Walking it anew for each rule would take most of the time."""
+    return list(ast.walk(tree))
+
+
 def imported(tree: ast.AST) -> Iterator[str]:
     """Yield the dotted name of every import. `from m import n` gives `m.n`."""
-    for node in ast.walk(tree):
+    for node in nodes_of(tree):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -140,7 +171,7 @@ def imported(tree: ast.AST) -> Iterator[str]:
 
 def called(tree: ast.AST) -> Iterator[tuple[str, ast.Call]]:
     """Yield every call of a dotted name, with that name."""
-    for node in ast.walk(tree):
+    for node in nodes_of(tree):
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name | ast.Attribute):
             yield ast.unparse(node.func), node
 
@@ -160,6 +191,29 @@ def imports_beyond_its_layer(path: str, tree: ast.Module) -> Iterator[str]:
     for name, _ in called(tree):
         if name in ("__import__", "import_module", "importlib.import_module") and path != COMMAND_TABLE:
             yield f"imports by {name}, which no rule can follow"
+
+
+def imports_upwards_in_api(path: str, tree: ast.Module) -> Iterator[str]:
+    """`api` itself and the names that it exports are above all of its parts."""
+    if not path.startswith("api/"):
+        return
+    if part_of(path) not in API_ORDER:
+        yield "has no place in API_ORDER"
+        return
+    allowed = API_ORDER[: API_ORDER.index(part_of(path)) + 1]
+    for name in imported(tree):
+        if name.split(".")[0] == "api" and part_of(name) not in allowed:
+            yield f"imports {name}, which is above it"
+
+
+def imports_upwards_in_node(path: str, tree: ast.Module) -> Iterator[str]:
+    part = part_of(path)
+    if not path.startswith("node/") or part not in NODE_PARTS:
+        return
+    forbidden = {*NODE_PARTS, "node"} - {part, *NODE_PARTS[part]}
+    for name in imported(tree):
+        if name.startswith("node.") and part_of(name) in forbidden:
+            yield f"imports {name}, which is above it"
 
 
 def imports_an_application(path: str, tree: ast.Module) -> Iterator[str]:
@@ -182,7 +236,7 @@ def reaches_into_the_engine(path: str, tree: ast.Module) -> Iterator[str]:
     """Other packages go through `ClusterService`."""
     if path.startswith("cluster/"):
         return
-    for node in ast.walk(tree):
+    for node in nodes_of(tree):
         if isinstance(node, ast.Attribute) and ast.unparse(node).endswith("cluster.engine"):
             yield "reaches into cluster.engine"
 
@@ -207,7 +261,7 @@ def reads_the_wall_clock(path: str, tree: ast.Module) -> Iterator[str]:
     """Only a few files read the wall clock, so that all parts of a node use the same time."""
     if path in WALL_CLOCK_READERS or path.startswith("dayfly/demo/"):
         return
-    for node in ast.walk(tree):
+    for node in nodes_of(tree):
         if isinstance(node, ast.Attribute):
             name = ".".join(ast.unparse(node).split(".")[-2:])
             if name in WALL_CLOCK:
@@ -219,7 +273,7 @@ def reads_the_wall_clock(path: str, tree: ast.Module) -> Iterator[str]:
 
 def computes_the_end_of_a_record(path: str, tree: ast.Module) -> Iterator[str]:
     """A record can have its own TTL, so only `Record.ends_at` knows when it expires."""
-    for node in ast.walk(tree):
+    for node in nodes_of(tree):
         if isinstance(node, ast.BinOp) and isinstance(node.op, ast.Add):
             names = {getattr(n, "attr", getattr(n, "id", "")) for n in ast.walk(node)}
             if "time_stamp" in names and any("ttl" in name for name in names):
@@ -233,8 +287,8 @@ def depends_on_the_platform(path: str, tree: ast.Module) -> Iterator[str]:
     for name in imported(tree):
         if name in PLATFORM_NAMES or name.split(".")[0] in PLATFORM_NAMES:
             yield f"imports {name}; use the layer's system.py"
-    aliases = {n.asname: n.name for n in ast.walk(tree) if isinstance(n, ast.alias) and n.asname}
-    for node in ast.walk(tree):
+    aliases = {n.asname: n.name for n in nodes_of(tree) if isinstance(n, ast.alias) and n.asname}
+    for node in nodes_of(tree):
         if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
             name = f"{aliases.get(node.value.id, node.value.id)}.{node.attr}"
             if name in PLATFORM_NAMES:
@@ -260,7 +314,7 @@ def uses_the_locale_encoding(path: str, tree: ast.Module) -> Iterator[str]:
 
 def repeats_a_group_possessively(path: str, tree: ast.Module) -> Iterator[str]:
     """Python 3.11.2, which Debian 12 ships, can match `(?:x)*+` wrongly. `(?>x)*+` means the same."""
-    for node in ast.walk(tree):
+    for node in nodes_of(tree):
         if isinstance(node, ast.JoinedStr):
             pattern = "".join(part.value for part in node.values if isinstance(part, ast.Constant))
         elif isinstance(node, ast.Constant) and isinstance(node.value, bytes):
@@ -280,13 +334,15 @@ def repeats_a_group_possessively(path: str, tree: ast.Module) -> Iterator[str]:
 
 
 def is_too_long(path: str, tree: ast.Module) -> Iterator[str]:
-    for node in ast.walk(tree):
+    for node in nodes_of(tree):
         if isinstance(node, Function) and (node.end_lineno or 0) - node.lineno >= FUNCTION_LINES_MAX:
             yield f"{node.name} has {(node.end_lineno or 0) - node.lineno + 1} lines"
 
 
 RULES: tuple[Rule, ...] = (
     imports_beyond_its_layer,
+    imports_upwards_in_api,
+    imports_upwards_in_node,
     imports_an_application,
     is_impure,
     reaches_into_the_engine,
@@ -311,6 +367,12 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (imports_beyond_its_layer, "node/x.py", "from . import node"),
     (imports_beyond_its_layer, "cluster/x.py", "importlib.import_module('node')"),
     (imports_beyond_its_layer, "dayfly/cli/main.py", "from tests import processes"),
+    (imports_upwards_in_api, "api/http/x.py", "from api.feeds.hub import Feeds"),
+    (imports_upwards_in_api, "api/apps/files/x.py", "from api.apps import media"),
+    (imports_upwards_in_api, "api/app.py", "from api import Feeds"),
+    (imports_upwards_in_api, "api/x.py", ""),
+    (imports_upwards_in_node, "node/apps/alerts/plans/x.py", "from node.apps.alerts import checks"),
+    (imports_upwards_in_node, "node/apps/values/x.py", "from node.node import Node"),
     (imports_an_application, "node/core.py", "from node.apps import alerts"),
     (imports_an_application, "api/publish.py", "from node.node import Node"),
     (imports_an_application, "api/http/x.py", "def f():\n    from api import app"),
@@ -371,8 +433,8 @@ def test_every_rule_finds_what_it_forbids(rule: Rule, path: str, source: str) ->
         ("cluster/config.py", "from cluster.connection import WRITE_TIMEOUT_S"),
         ("storage/journal/file.py", "import os, sqlite3\nfrom storage.journal_format import X"),
         ("storage/system.py", "import fcntl, msvcrt\nsys.platform"),
-        ("api/x.py", "open(path, 'rb')\npath.read_text(encoding='utf-8')\nresource.name"),
-        ("api/x.py", "def _f():\n" + "    g()\n" * (FUNCTION_LINES_MAX - 1)),
+        ("api/http/x.py", "open(path, 'rb')\npath.read_text(encoding='utf-8')\nresource.name"),
+        ("api/http/x.py", "def _f():\n" + "    g()\n" * (FUNCTION_LINES_MAX - 1)),
     ],
 )
 def test_what_is_allowed_passes(path: str, source: str) -> None:
@@ -433,6 +495,7 @@ def test_no_file_imports_from_a_file_of_tests() -> None:
         f"{path.relative_to(ROOT)} imports {name}"
         for path in sorted((ROOT / "tests").rglob("*.py"))
         if not path.is_relative_to(ROOT / "tests/planted")
+        if re.search(rb"(?<!def )\btest_", path.read_bytes())  # Parsing all the others would take seconds.
         for name in imported(ast.parse(path.read_bytes()))
         if name.startswith(("tests.", ".")) and ".test_" in name
     ]
@@ -442,6 +505,8 @@ def test_no_file_imports_from_a_file_of_tests() -> None:
 def test_the_lists_name_existing_code() -> None:
     assert {path.split("/")[0] for path in source_files()} == set(LAYERS)
     assert set(source_files()) >= WALL_CLOCK_READERS | PLATFORM_FILES
+    assert set(API_ORDER) == {part_of(path) for path in source_files() if path.startswith("api/")}
+    assert set(NODE_PARTS) <= {part_of(path) for path in source_files() if path.startswith("node/")}
     assert set(PURE) <= {str(Path(path).parent) for path in source_files()}
 
 
