@@ -39,10 +39,9 @@ def test_utf8_stays_under_a_wrong_charset(text, charset):
 
 
 @MANY
-@given(st.data(), st.sampled_from(LEGACY))
-@pytest.mark.heavy
+@given(st.lists(st.integers(32, 255), min_size=6).map(bytes), st.sampled_from(LEGACY))
 def test_a_declared_legacy_charset_is_obeyed(data, charset):
-    drawn = data.draw(st.text(st.characters(codec=charset, min_codepoint=32), min_size=3))
+    drawn = data.decode(charset, "ignore")  # `characters(codec=…)` would first try all of Unicode.
     sent = f"{drawn} \N{SECTION SIGN}".encode(charset, "ignore")
     assume(sent.decode(errors="ignore").encode() != sent and not sent.startswith((b"\xff\xfe", b"\xfe\xff")))
     assert decode(sent, charset) == sent.decode(charset)
