@@ -28,7 +28,19 @@ jobs:
   all:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        arguments:
+          - --all lint
+          - --all types
+          - --all most
+          - --all slow-clients
+          - --all hosts
+          - --all browser
+          - --all simulators
+          - --tools
     container:
       image: node:22-bookworm # This is Debian with git and Node.js.
       options: --privileged --init # The tests make network namespaces and mount small disks.
@@ -36,5 +48,4 @@ jobs:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --system --add safe.directory '*'
-      - run: .ci/run
-      - run: ./scripts/test --tools
+      - run: .ci/run ${{ matrix.arguments }}

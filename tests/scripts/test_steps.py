@@ -5,6 +5,7 @@ import shutil
 import subprocess
 
 import pytest
+import yaml
 
 from tests.processes import ROOT
 
@@ -48,3 +49,22 @@ def test_the_tests_of_the_tools_run_on_request_and_before_a_release(run):
     for task in ("--tools", "--release"):
         assert run(task).returncode == 0
         assert run(task, fails=PLANTED).returncode == 1
+
+
+@pytest.mark.parametrize(("fails", "step"), [("mypy", "mypy"), ("pytest", "quick tests")])
+def test_a_quick_run_reports_both_types_and_tests(run, fails, step):
+    done = run(fails=f"-m {fails}")
+    assert done.returncode == 1
+    assert commands(done) == commands(run())
+    assert done.stderr.splitlines()[-1] == f"== FAILED: {step}"
+
+
+def test_the_hosted_jobs_together_run_each_command_once(run):
+    workflow = yaml.safe_load((ROOT / ".github/workflows/test.yml").read_text())
+    jobs = [run(*job.split()) for job in workflow["jobs"]["all"]["strategy"]["matrix"]["arguments"]]
+    assert all(commands(job) for job in jobs)
+    assert commands(*jobs) == commands(run("--all"), run("--tools"))
+
+
+def commands(*runs):
+    return sorted(line for done in runs for line in done.stdout.splitlines() if "python -m" in line)
