@@ -9,6 +9,9 @@ IPV6_PREFIX_BITS: Final = 64
 
 WILDCARD_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104 - binds nothing
 
+# Where to dial a wildcard listener. `::` takes IPv4 too, and many containers have no `::1`.
+WILDCARDS: Final = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "127.0.0.1"}  # noqa: S104 - only compared, never used to listen
+
 # At most 1 MiB.
 CACHED_ADDRESSES_MAX = 4096
 

@@ -387,7 +387,7 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (reads_the_wall_clock, "cluster/service.py", "import time\ntime.time_ns()"),
     (reads_the_wall_clock, "api/app.py", "datetime.datetime.now()"),
     (reads_the_wall_clock, "node/admission.py", "clock = time.time"),
-    (reads_the_wall_clock, "dayfly/cli/running/serve.py", "from time import time"),
+    (reads_the_wall_clock, "dayfly/running/serve.py", "from time import time"),
     (computes_the_end_of_a_record, "api/x.py", "end_ms = record.time_stamp + config.ttl_ms"),
     (depends_on_the_platform, "api/x.py", "if sys.platform == 'win32': pass"),
     (depends_on_the_platform, "api/system.py", "from sys import platform"),
@@ -427,7 +427,7 @@ def test_every_rule_finds_what_it_forbids(rule: Rule, path: str, source: str) ->
     ("path", "source"),
     [
         ("cluster/x.py", "from random import Random\nRandom(7)\nTTLCache(1, 2, timer=t)\nimport eventbus"),
-        ("dayfly/cli/main.py", "import api, dayfly.cli.running.serve"),
+        ("dayfly/cli/main.py", "import api, dayfly.running.serve"),
         ("node/process/clock.py", "import time\nimport cluster\ntime.time_ns()"),
         ("cluster/links/link.py", "import trio\ntrio.current_time()"),
         ("cluster/config.py", "from cluster.connection import WRITE_TIMEOUT_S"),
@@ -472,6 +472,12 @@ def test_the_server_does_not_import_the_client() -> None:
     server = [path for path in source_files() if not path.startswith(client)]
     found = [(path, name) for path in server for name in imported(parsed(path)) if "node.client" in name]
     assert found == []
+
+
+def test_a_node_runs_without_the_commands() -> None:
+    paths = [path for path in source_files() if path.startswith(("dayfly/running/", "dayfly/embedded/"))]
+    assert paths
+    assert [name for path in paths for name in imported(parsed(path)) if "dayfly.cli" in name] == []
 
 
 def test_no_import_cycles() -> None:

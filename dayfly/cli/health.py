@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from cluster.address import format_address
+from cluster.address import WILDCARDS, format_address
 from node.inputs.names import plain
 from node.process.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end
 from node.settings.sources import ConfigError, gather, read_setting
@@ -19,9 +19,6 @@ from node.settings.table import SETTINGS
 
 # For the connect, and then for each read.
 RESPONSE_S_MAX = 5.0
-
-# Where to dial a wildcard listener. `::` takes IPv4 too, and many containers have no `::1`.
-WILDCARDS = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "127.0.0.1"}  # noqa: S104 - only compared, never used to listen
 
 
 def run_health(arguments: Sequence[str]) -> None:

@@ -4,7 +4,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from dayfly.cli.connect.local import LocalNode, is_elsewhere, reload_node, running_nodes
+from dayfly.running.local import LocalNode, is_elsewhere, reload_node, running_nodes
 from node.client.request import BadOption, node_url
 from node.http_client.errors import NodeUnreachable
 from node.inputs.names import plain

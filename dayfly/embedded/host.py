@@ -9,16 +9,15 @@ from urllib.parse import urlsplit
 import structlog
 import trio
 
-from cluster.address import format_address
-from dayfly.cli.health import WILDCARDS
-from dayfly.cli.running.control import Control
-from dayfly.cli.running.greeting import start_warnings
-from dayfly.cli.running.listeners import StartError
-from dayfly.cli.running.serve import first_message, serve
+from cluster.address import WILDCARDS, format_address
+from dayfly.running.control import Control
+from dayfly.running.listeners import StartError
+from dayfly.running.serve import first_message, serve
 from eventbus.log import Logger, node_logger
 from node.node import Node
 from node.process.terminal import first_error
 from node.settings.config import Config
+from node.settings.exposure import start_warnings
 from node.settings.key_files import KeyFileError
 from validator import Validator
 

@@ -47,3 +47,22 @@ def phone_urls(config: Config, url: str, addresses: Sequence[str]) -> list[str]:
     if is_local_url(config.public_url):
         config = replace(config, public_url="")
     return [each for each in client_urls(config, url, addresses) if not is_local_url(each)]
+
+
+def start_warnings(config: Config) -> list[str]:
+    """Return what other machines can do without credentials, each with the fix."""
+    found = []
+    endpoints = exposed_endpoints(config)
+    if not (config.key_file or config.key or config.open or is_local_only(config.peer)):
+        found.append(
+            "there is no cluster key: anybody who can reach the peer port can read and post;"
+            " use `dayfly init` or `dayfly keygen`, or allow this with --open"
+        )
+    if endpoints and config.access.is_open:
+        found.append(
+            f"anybody who can reach the {' or the '.join(endpoints)} can {config.access.open_rights};"
+            " set --private, or use `dayfly init`"
+        )
+    elif config.http_cert is None and set(endpoints) - {"proxy"}:
+        found.append("clients send passwords and tokens unencrypted; set --http-cert to use HTTPS")
+    return found

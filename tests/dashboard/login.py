@@ -2,7 +2,7 @@
 
 import json
 
-from dayfly.cli.connect.local import running_nodes
+from dayfly.running.local import running_nodes
 
 
 def admin(node, method, path, **body):

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.keys.cluster_key import ClusterKey
 from dayfly import Client
-from dayfly.cli.connect.local import running_nodes
+from dayfly.running.local import running_nodes
 from tests.foreign import javascript, need
 from tests.processes import ROOT, cluster, free_port, wait_until
 from tests.programs import wait_for_port

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from cluster.keys.cluster_key import ClusterKey
-from dayfly.cli.connect.local import running_nodes
+from dayfly.running.local import running_nodes
 from tests.mounts import mounted
 from tests.processes import cluster, wait_until
 

@@ -18,7 +18,7 @@ from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end
 from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView
 
 if TYPE_CHECKING:
-    from dayfly.cli.connect.local import LocalNode
+    from dayfly.running.local import LocalNode
 
 _T = TypeVar("_T")
 
@@ -121,7 +121,7 @@ def rekey(
 
 
 def own_node(wanted: str) -> "LocalNode":
-    from dayfly.cli.connect.local import running_nodes
+    from dayfly.running.local import running_nodes
 
     if not running_nodes():
         raise NodeUnreachable(
@@ -154,7 +154,7 @@ def report_key(node: "LocalNode", view: RekeyView) -> None:
 
 
 def ask(node: "LocalNode", action: str, request: InviteRequest | RekeyRequest, kind: type[_T]) -> _T:
-    from dayfly.cli.connect.local import ask_as_admin
+    from dayfly.running.local import ask_as_admin
 
     return ask_as_admin(node, "POST", f"/v1/admin/{action}", kind, request, timeout_s=RESPONSE_S_MAX)
 

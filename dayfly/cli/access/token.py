@@ -13,11 +13,11 @@ import msgspec
 
 from cluster.tokens.entry import Entry, is_token, key_of, new_token
 from dayfly.cli.clock import now_ms
-from dayfly.cli.connect.local import admin_response
 from dayfly.cli.options import Command, json_option, text_to_send, wants_json
 from dayfly.cli.peer_words import FORGET_HINT, old_disk_warning
 from dayfly.cli.reload import choose, own_node_option
 from dayfly.cli.table import print_table, wrapped
+from dayfly.running.local import admin_response
 from node.client.request import BadOption, secret_option
 from node.process.terminal import EXIT_PARTIAL
 from node.schema.admin import AddedTokenView, RevokedView, TokensView, TokenView

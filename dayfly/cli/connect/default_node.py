@@ -9,8 +9,8 @@ from contextlib import suppress
 from urllib.parse import urlsplit
 
 from cluster.address import WILDCARD_HOSTS, format_address, is_loopback
-from dayfly.cli.connect.local import answers, listed_nodes
 from dayfly.cli.connect.logins import read_logins
+from dayfly.running.local import answers, listed_nodes
 from node.client.request import NODE_DEFAULT, NodeAddress
 from node.client.transport import Repeat, Request, Transport
 from node.http_client.errors import NodeRefused, NodeUnreachable

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from dayfly.cli.connect.local import LocalNode, NotThatNode, listed_nodes, proved_connection
 from dayfly.cli.connect.logins import Login, is_pinned, keep_copy, read_logins
+from dayfly.running.local import LocalNode, NotThatNode, listed_nodes, proved_connection
 from node.client.request import RESPONSE_TIMEOUT_S, CertificateChanged, NodeAddress, connect
 from node.http_client.connection import fingerprint_of, http_connection, unverified_context
 from node.http_client.errors import NodeUnreachable

@@ -13,7 +13,7 @@ import click
 import msgspec
 import trio
 
-from cluster.address import format_address, is_loopback, parse_address
+from cluster.address import WILDCARDS, format_address, is_loopback, parse_address
 from cluster.discovery.beacon import Beacon, BeaconCodec
 from cluster.discovery.multicast import LOOPBACK_INTERFACE, Discovery, own_addresses
 from cluster.links.transport import LinkError, dial, listening_socket, resolve
@@ -22,7 +22,6 @@ from dayfly.cli.doctor.alarms import alarm_findings
 from dayfly.cli.doctor.finding import Finding
 from dayfly.cli.doctor.findings import Facts, Probe, Responses, exit_code, findings
 from dayfly.cli.doctor.node_state import NodeState
-from dayfly.cli.health import WILDCARDS
 from dayfly.cli.peer_words import Peers
 from dayfly.cli.table import wrapped
 from node.client import Client, NodeRefused, NodeUnreachable

@@ -1,1 +1,1 @@
-"""`dayfly up`: the listeners, signals and greeting of a running node."""
+"""`dayfly up`: the process around a node, with its signals and its greeting."""

@@ -19,7 +19,7 @@ from node.inputs.names import plain
 from node.node import Node
 from node.process.logs import log_output
 from node.settings.config import Config
-from node.settings.exposure import client_urls, exposed_endpoints, is_local_only, phone_urls
+from node.settings.exposure import client_urls, exposed_endpoints, is_local_only, phone_urls, start_warnings
 from node.system import confines_programs
 
 _log = Logger("dayfly.node")
@@ -77,25 +77,6 @@ def _who(config: Config) -> str:
         return f"{anybody} can post and read."
     protected = "posting" if access.anyone_reads else "reading"
     return f"{anybody} can {access.open_rights}; {protected} needs a token."
-
-
-def start_warnings(config: Config) -> list[str]:
-    """Return what other machines can do without credentials, each with the fix."""
-    found = []
-    endpoints = exposed_endpoints(config)
-    if not (config.key_file or config.key or config.open or is_local_only(config.peer)):
-        found.append(
-            "there is no cluster key: anybody who can reach the peer port can read and post;"
-            " use `dayfly init` or `dayfly keygen`, or allow this with --open"
-        )
-    if endpoints and config.access.is_open:
-        found.append(
-            f"anybody who can reach the {' or the '.join(endpoints)} can {config.access.open_rights};"
-            " set --private, or use `dayfly init`"
-        )
-    elif config.http_cert is None and set(endpoints) - {"proxy"}:
-        found.append("clients send passwords and tokens unencrypted; set --http-cert to use HTTPS")
-    return found
 
 
 def log_start(node: Node) -> None:

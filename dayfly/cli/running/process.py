@@ -6,12 +6,12 @@ from contextlib import ExitStack
 import trio
 
 from api.http.server import FILES_RESERVED
-from dayfly.cli.running.control import Control
 from dayfly.cli.running.greeting import log_start, name_open_peers
-from dayfly.cli.running.listeners import StartError
 from dayfly.cli.running.sd_notify import notify
-from dayfly.cli.running.serve import first_message, serve
 from dayfly.cli.running.signals import follow_parent, follow_signals
+from dayfly.running.control import Control
+from dayfly.running.listeners import StartError
+from dayfly.running.serve import first_message, serve
 from node.node import Node
 from node.settings.config import Config
 from node.settings.key_files import KeyFileError

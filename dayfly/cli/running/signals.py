@@ -7,7 +7,7 @@ from contextlib import suppress
 import trio
 
 from api.routes.admin import ReloadError
-from dayfly.cli.running.control import Control
+from dayfly.running.control import Control
 from eventbus.log import Logger
 from node import system
 

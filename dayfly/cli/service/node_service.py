@@ -8,11 +8,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from cluster.address import WILDCARD_HOSTS, format_address
-from dayfly.cli.connect.local import LocalNode, answers, running_nodes, stop_node
 from dayfly.cli.service.environment import carried_variables
 from dayfly.cli.service.managers import Manager, install_checked, manager_of, wait_for
 from dayfly.cli.service.presence import running_pid
 from dayfly.cli.service.texts import Service, ServiceError
+from dayfly.running.local import LocalNode, answers, running_nodes, stop_node
 from node.client import NodeRefused, NodeUnreachable
 from node.settings.config import Config, load
 from node.settings.folders import config_folder, data_folder

@@ -15,9 +15,9 @@ from cluster.protocol.table_messages import RegistryEntry
 from cluster.tables import service
 from cluster.tokens.entry import Entry, key_of
 from dayfly.cli.access.invite import report_key
-from dayfly.cli.running import members
-from dayfly.cli.running.kept_rules import rule_names
-from dayfly.cli.running.members import Members
+from dayfly.running import members
+from dayfly.running.kept_rules import rule_names
+from dayfly.running.members import Members
 from node.apps.alerts.notify.rule import Rule
 from node.data import saved_tokens
 from node.node import Node

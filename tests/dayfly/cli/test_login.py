@@ -9,8 +9,8 @@ import pytest
 
 from dayfly.cli.connect import default_node
 from dayfly.cli.connect.known import KnownAddress
-from dayfly.cli.connect.local import LocalNode, registered, running_nodes
 from dayfly.cli.connect.logins import logins_path
+from dayfly.running.local import LocalNode, registered, running_nodes
 from node.http_client.errors import NodeUnreachable
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.fake_nodes import impostor

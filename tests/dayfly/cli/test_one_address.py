@@ -9,7 +9,7 @@ import pytest
 from cryptography import x509
 
 from cluster.links.invitations import VERSION, Guest
-from dayfly.cli.running.members import Members
+from dayfly.running.members import Members
 from node.http_client.connection import http_connection
 from node.node import Node
 from node.settings.config import load

@@ -11,8 +11,9 @@ from cluster.tokens.access import anonymous_prefixes
 from cluster.tokens.entry import Entry
 from dayfly.cli.doctor.access import access_findings
 from dayfly.cli.peer_words import Peer
-from dayfly.cli.running.greeting import greeting, start_warnings
+from dayfly.cli.running.greeting import greeting
 from node.schema.node import AccessView
+from node.settings.exposure import start_warnings
 from tests.cluster.peer import config
 from tests.dayfly.commands import dayfly, on_terminal
 from tests.processes import cluster

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from dayfly.cli.connect.local import nodes_folder, running_nodes
 from dayfly.cli.connect.logins import logins_path
+from dayfly.running.local import nodes_folder, running_nodes
 from node.http_client.connection import fingerprint_of
 from node.process.clock import system_wall_ms
 from node.settings.self_signed import new_private_key, self_signed

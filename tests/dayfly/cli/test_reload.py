@@ -6,7 +6,7 @@ import subprocess
 import msgspec
 import pytest
 
-from dayfly.cli.connect.local import (
+from dayfly.running.local import (
     LocalNode,
     nodes_folder,
     registered,

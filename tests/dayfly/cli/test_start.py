@@ -6,8 +6,8 @@ from concurrent.futures import Future
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from dayfly.cli.running.serve import _run
 from dayfly.embedded.host import ThreadHost
+from dayfly.running.serve import _run
 from tests.api.live import make_node
 from tests.processes import free_port
 

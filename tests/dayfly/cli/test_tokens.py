@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from cluster.tokens.entry import is_token, key_of
-from dayfly.cli.connect.local import running_nodes
+from dayfly.running.local import running_nodes
 from node.client import Client, NodeRefused
 from node.settings.key_files import KeyFileError
 from node.settings.tokens_file import format_line, make_entry, read_tokens_file

@@ -31,7 +31,7 @@ def nodes(tmp_path):
         made.constants["cluster.registry.service.ERASE_S"] = 0.2
         # A busy disk can take longer than a stopping node waits for its last write.
         made.constants["cluster.tables.service.LAST_SAVE_S"] = 30.0
-        made.constants["dayfly.cli.running.serve.NODE_STOP_S"] = 30.0
+        made.constants["dayfly.running.serve.NODE_STOP_S"] = 30.0
         yield made
 
 

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 import trio
 
-from dayfly.cli.running import serve
+from dayfly.running import serve
 from node.node import system_clock
 from storage import StoreLimits, StoreUnreadable
 from storage.journal.file import create_journal

@@ -3,7 +3,7 @@
 import contextlib
 
 from cluster.tokens.entry import Entry, key_of
-from dayfly.cli.running.members import Members
+from dayfly.running.members import Members
 from node.schema.admin import RekeyRequest
 from storage.data_dir import replace_file
 from tests.cluster.peer import until

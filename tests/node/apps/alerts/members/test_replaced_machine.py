@@ -5,7 +5,7 @@ import pytest
 from cluster.protocol import engine_io as io
 from cluster.protocol.messages import REGISTRY_FEATURE
 from cluster.registry.machines import MemberValue
-from dayfly.cli.running.members import Members
+from dayfly.running.members import Members
 from node.schema.admin import RekeyRequest
 from tests.cluster.peer import until
 from tests.node.apps.alerts.members.machines import listed, start  # noqa: F401 - a fixture

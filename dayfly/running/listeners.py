@@ -28,7 +28,7 @@ from api.http.state import ServerState
 from api.trouble import trouble_of
 from cluster.address import format_address
 from cluster.system import error_text
-from dayfly.cli.running.control import Control
+from dayfly.running.control import Control
 from eventbus.log import Logger
 from node.data.saved_unencrypted import keep_unencrypted, read_unencrypted
 from node.inputs.duration import DAY_S

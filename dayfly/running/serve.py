@@ -10,8 +10,8 @@ from typing import Protocol
 
 import trio
 
-from dayfly.cli.running.control import Control
-from dayfly.cli.running.listeners import StartError, start_listeners
+from dayfly.running.control import Control
+from dayfly.running.listeners import StartError, start_listeners
 from eventbus.log import Logger
 from node.apps.alerts.notify.driver import finish
 from node.apps.values.restored import RestoredValues

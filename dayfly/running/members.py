@@ -39,7 +39,7 @@ from cluster.links.invitations import (
     accept_invitation,
 )
 from cluster.tokens.entry import Entry
-from dayfly.cli.running.kept_rules import removals, rule_names, split_names
+from dayfly.running.kept_rules import removals, rule_names, split_names
 from eventbus.log import Logger
 from node.node import Node
 from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView

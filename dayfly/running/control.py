@@ -13,10 +13,9 @@ from urllib.parse import urlsplit
 import trio
 
 from api.routes.admin import ReloadError
-from cluster.address import format_address
-from dayfly.cli.connect.local import VERSION, LocalNode, proof, registered
-from dayfly.cli.health import WILDCARDS
-from dayfly.cli.running.members import Members
+from cluster.address import WILDCARDS, format_address
+from dayfly.running.local import VERSION, LocalNode, proof, registered
+from dayfly.running.members import Members
 from eventbus.log import Logger
 from node.node import Node
 from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView
