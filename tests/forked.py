@@ -22,7 +22,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, chdir, suppress
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from multiprocessing.connection import Connection, wait
 from pathlib import Path
@@ -30,14 +30,15 @@ from typing import IO, Any
 
 from dayfly.__main__ import main
 from node.apps.media.worker import Worker
+from tests.forked_coverage import ask_to_save, is_measured, measuring
 
 ROOT = Path(__file__).resolve().parent.parent
 COMMAND = [sys.executable, "-m", "dayfly"]
 
+_PRELOADED = [__name__, "tests.every_command", "dayfly.cli.running.process", "dayfly.cli.doctor.doctor"]
+
 _SERVER = multiprocessing.get_context("forkserver")
-_SERVER.set_forkserver_preload(
-    [__name__, "tests.every_command", "dayfly.cli.running.process", "dayfly.cli.doctor.doctor"]
-)
+_SERVER.set_forkserver_preload(_PRELOADED)
 
 _STATUS = threading.Lock()
 """An exit code can be read only once, and starting a process reads those of all others."""
@@ -46,6 +47,9 @@ _STATUS = threading.Lock()
 @cache
 def _start_server() -> int:
     """Start the fork server, and return its process id."""
+    if is_measured():  # The server is not, so the lines that run on import would count as missed.
+        for module in _PRELOADED:
+            import_module(module)
     # The server imports from its current folder, and silently leaves out what it does not find there.
     with chdir(ROOT):
         multiprocessing.forkserver.ensure_running()
@@ -101,8 +105,15 @@ class Forked:
             files = (stdin or nothing, stdout, stderr)
             streams = [copies.enter_context(Connection(os.dup(file.fileno()))) for file in files]
             job = ([os.fspath(a) for a in arguments], os.path.abspath(cwd), env, streams)
+            target = _run
+            self._coverage_pipe = None
+            if is_measured():
+                self._coverage_pipe, other_end = _SERVER.Pipe()
+                target = partial(_run_measured, copies.enter_context(other_end))
             self._process = _SERVER.Process(
-                target=_run, args=(*job, process_group, take_terminal, constants or {}, prepare), daemon=True
+                target=target,
+                args=(*job, process_group, take_terminal, constants or {}, prepare),
+                daemon=True,
             )
             self._process.start()
         assert self._process.pid is not None
@@ -124,6 +135,8 @@ class Forked:
     def send_signal(self, number: int) -> None:
         """Send the process a signal, unless it has ended."""
         if self.poll() is None:
+            if number == signal.SIGKILL and self._coverage_pipe is not None:
+                ask_to_save(self._coverage_pipe)
             with suppress(ProcessLookupError):  # the server has reaped it, and not reported that yet
                 os.kill(self.pid, number)
 
@@ -169,6 +182,11 @@ def _pipe() -> tuple[IO[bytes], IO[bytes]]:
 def _feed(pipe: IO[bytes], data: bytes) -> None:
     with suppress(BrokenPipeError), pipe:  # a command need not read its input
         pipe.write(data)
+
+
+def _run_measured(pipe: Connection, *arguments: Any) -> None:
+    with measuring(pipe):
+        _run(*arguments)
 
 
 def _run(
