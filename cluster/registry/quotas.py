@@ -14,9 +14,8 @@ ENTRIES_MAX: Final = 65_536
 BYTES_MAX: Final = 32 * _MIB
 
 # So many of the newest tombstones are kept whatever their kind. Release 0.3.0 keeps no others.
+# The quotas leave 1 MiB for them, which no node enforces.
 TOMBSTONES_MAX: Final = 16_384
-# The room that the quotas leave for them. No node enforces it.
-TOMBSTONE_BYTES: Final = _MIB
 # Of the older tombstones, each kind keeps as many as it may have entries, and at least so many.
 OLDER_TOMBSTONES_MIN: Final = 4_096
 

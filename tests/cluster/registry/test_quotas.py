@@ -27,7 +27,8 @@ def old(tmp_path):
 def test_the_shares_add_up_to_what_the_earlier_release_merges(old):
     assert old["TOMBSTONES_MAX"] == quotas.TOMBSTONES_MAX
     assert sum(quota.entries for quota in QUOTAS.values()) + quotas.TOMBSTONES_MAX <= old["MERGED_MAX"]
-    assert sum(quota.bytes for quota in QUOTAS.values()) + quotas.TOMBSTONE_BYTES <= old["MERGED_BYTES_MAX"]
+    tombstone_bytes = 1024 * 1024
+    assert sum(quota.bytes for quota in QUOTAS.values()) + tombstone_bytes <= old["MERGED_BYTES_MAX"]
     assert QUOTAS["member"].entries == MEMBERS_MAX
     assert QUOTAS["rule"].entries == RULES_MAX
     assert QUOTAS["rule"].bytes > RULES_MAX * VALUE_BYTES_MAX
