@@ -45,7 +45,10 @@ export class Status {
     this.hurriedAt = -Infinity;
     this.names = new Map();
     this.totals = null; // of `/v1/topics`; those of `/v1/node` include hidden records
-    setInterval(() => document.hidden || this.refresh(), EVERY_MS);
+    setInterval(() => {
+      // When the page opens on the cluster, even a hidden tab shows its state, in the title.
+      if (!document.hidden || document.body.dataset.opens === "cluster") this.refresh();
+    }, EVERY_MS);
     document.addEventListener("visibilitychange", () => document.hidden || this.refresh());
   }
 
