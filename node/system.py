@@ -474,3 +474,15 @@ def start_detached(command_line: str, log: str) -> "Popen[bytes]":
         with suppress(PermissionError):
             return Popen(command_line, creationflags=flags | 0x1000000, **streams)  # noqa: S603 - only Dayfly
         return Popen(command_line, creationflags=flags, **streams)  # noqa: S603 - only Dayfly
+
+
+def unacknowledged_bytes(sock: "socket") -> int:
+    """Return how many bytes are in the kernel's send buffer, or 0 if the system does not tell."""
+    if sys.platform == "linux":
+        from fcntl import ioctl
+        from termios import TIOCOUTQ
+
+        with suppress(OSError, ValueError):
+            # TIOCOUTQ is another name for SIOCOUTQ of tcp(7).
+            return int.from_bytes(ioctl(sock, TIOCOUTQ, bytes(4)), sys.byteorder)
+    return 0

@@ -249,8 +249,10 @@ class Exchange(msgspec.Struct, kw_only=True):
             raise refusal
         return NodeResponse(self.address, response, connection.sock.set_patience)
 
-    def _on_silence(self) -> None:
-        if self.request.repeat is Repeat.ANY_TIME:
+    def _on_silence(self, is_sending: bool) -> None:
+        if is_sending:  # Our own request fills the link, so a probe would fail by chance.
+            self.health.heard(self.address)
+        elif self.request.repeat is Repeat.ANY_TIME:
             self._leave_if_lost()
         self._end_turn()  # The request has turned out to be a long one.
 

@@ -127,6 +127,13 @@ class NodeHealth:
         with self._changing():
             self._set(address, State.TROUBLED if trouble else State.WELL, trouble)
 
+    def heard(self, address: NodeAddress) -> None:
+        """Note a sign of life that says nothing about the node's state."""
+        with self._changed:
+            known = self._known[address.label]
+            known.heard_s = time.monotonic()
+            known.doubted_s = math.inf
+
     def failed(self, address: NodeAddress, why: str = "it has not completed a request") -> None:
         with self._changing():
             self._set(address, State.FAILED, why)

@@ -1,10 +1,14 @@
 """A socket for `http.client` that tells its owner of a silence, and then goes on waiting.
 
 A timeout of the plain socket cannot do that, because `http.client` cannot resume a response after it.
+
+On a thin link, the kernel's buffer holds a minute's worth of a request. While that buffer drains, the node is
+not silent, although no read or write returns.
 """
 
 import io
 import socket
+import ssl
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,6 +17,10 @@ from typing import Any
 from cluster.system import NO_LINGER, tune
 from node.client.cancellation import interruptible
 from node.client.health import QUIET_S
+from node.system import unacknowledged_bytes
+
+# A write with TLS returns only when all of it is sent, so a larger one could time out while bytes move.
+_TLS_WRITE_BYTES_MAX = 64 * 1024
 
 
 class PatientSocket:
@@ -25,12 +33,17 @@ class PatientSocket:
     def __init__(self, plain: socket.socket) -> None:
         self.plain = plain
         self._timeout_s = 0.0
-        self._on_silence: Callable[[], None] | None = None
+        self._on_silence: Callable[[bool], None] | None = None
+        self._unacknowledged = 0  # bytes, at the last silence of this request
         self._holds_next = False
         self._held = b""
 
-    def set_patience(self, timeout_s: float, on_silence: Callable[[], None] | None = None) -> None:
-        """Let each read or write wait `timeout_s`. `on_silence` runs after each `QUIET_S`, and may raise."""
+    def set_patience(self, timeout_s: float, on_silence: Callable[[bool], None] | None = None) -> None:
+        """Let each read or write wait `timeout_s`. `on_silence` runs after each `QUIET_S`, and may raise.
+
+        It is told whether the node's machine has taken more of the request since the last call.
+        """
+        self._unacknowledged = 0
         self._timeout_s = timeout_s
         self._on_silence = on_silence
 
@@ -45,8 +58,9 @@ class PatientSocket:
             return
         rest = memoryview(self._held + data if self._held else data).cast("B")
         self._held = b""
+        size_max = _TLS_WRITE_BYTES_MAX if isinstance(self.plain, ssl.SSLSocket) else len(rest)
         while rest:
-            rest = rest[self.patiently(self.plain.send, rest) :]
+            rest = rest[self.patiently(self.plain.send, rest[:size_max]) :]
 
     def makefile(self, mode: str) -> io.BufferedReader:
         return io.BufferedReader(_Reader(self))
@@ -79,8 +93,13 @@ class PatientSocket:
                 # With an error number, it is the system that has given up on the connection.
                 if error.errno is not None or wait_s == left_s:
                     raise
+            before = self._unacknowledged
+            self._unacknowledged = unacknowledged_bytes(self.plain)
+            is_sending = before > 0 and self._unacknowledged != before
+            if is_sending:
+                deadline_s = time.monotonic() + self._timeout_s
             if self._on_silence is not None:
-                self._on_silence()
+                self._on_silence(is_sending)
             left_s = max(deadline_s - time.monotonic(), 0.001)  # The answer may have come meanwhile.
 
 

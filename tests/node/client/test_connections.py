@@ -1,6 +1,7 @@
 """The connections that a client keeps, with threads, forks and a node that closes them."""
 
 import pickle
+import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -8,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from node.client import Client, NodeUnreachable
+from node.client.patient_socket import PatientSocket
 from node.client.pool import CONNECTIONS_MAX
 from node.client.trust import shared_context
 from tests.api.nodes import lone_node
@@ -114,3 +116,25 @@ def test_certificates_are_loaded_once_until_their_file_changes(tmp_path):
         ca.write_bytes(make_certificate(tmp_path, "other")[0].read_bytes())
         with pytest.raises(NodeUnreachable, match="not trusted"):
             client.post("x")
+
+
+def test_a_node_is_not_silent_while_it_takes_the_request(monkeypatch):
+    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 0.01)
+    reports = []
+
+    def on_silence(is_sending):
+        reports.append(is_sending)
+        if len(reports) == 2:
+            far.recv(1000)
+        if len(reports) == 4:
+            far.send(b"!")
+
+    near, far = socket.socketpair()
+    with near, far:
+        sock = PatientSocket(near)
+        sock.set_patience(60, on_silence)
+        for _ in range(2):
+            sock.sendall(bytes(1000))
+        with sock.makefile("rb") as response:
+            assert response.read(1) == b"!"
+    assert reports == [False, False, True, False]
