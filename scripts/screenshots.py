@@ -95,11 +95,11 @@ def take_demo(browser: Browser) -> None:
         post(page, "greeting", "hello")
         os.kill(demo.wait_for("up", "birch")["pid"], signal.SIGTERM)
         arguments = shlex.split(demo.wait_for("down")["command"].partition(" up ")[2])
-        post(page, "builds/41", "the build is green")
-        post(page, "orders/7", '{"item": "lamp", "count": 2}')
+        post(page, "build-41", "the build is green")
+        post(page, "order-7", '{"item": "lamp", "count": 2}')
         with running(sys.executable, "-m", "dayfly", "up", *arguments):
             page.wait_for_selector("#map-news:not(:empty)")
-            post(page, "home/1", "the door is open")
+            post(page, "door-1", "the door is open")
             page.wait_for_selector("#map .pulses:empty", state="attached")
             take(page, "cluster", "light")
 

@@ -125,11 +125,12 @@ def test_the_page_opens_on_the_cluster_until_there_is_a_check(open_tab):
             expect(page.locator(part)).to_be_in_viewport(ratio=0.99)
 
         birch.kill()
-        amber.post("missed")
         expect(page.locator("#line")).not_to_contain_text("the same records")
+        assert "birch is lost" in tab.post("missed")
         expect(counts).to_have_text(["3 records", "had 2"])
         birch.start().wait_ready()
         expect(page.locator("#map-news")).to_contain_text("It had 2 records, and caught up to 3.")
+        expect(page.locator("#post-result")).to_be_empty()
 
         amber.ask("PUT", "/v1/checks/backup?in=26h", "")
         expect(page.locator("#line")).to_contain_text("All fine: 1 check")

@@ -70,7 +70,7 @@ export class Counts {
     const until = now + RETURN_MS;
     let text = `${name} is back, and holds the same records.`;
     if (known.records !== null && records > known.records)
-      text = `${name} is back, and has fetched what it missed from its peers. It had ${plural(known.records, "record")}, and caught up to ${count(records)}.`;
+      text = `${name} is back, and fetched what it missed from its peers. It had ${plural(known.records, "record")}, and caught up to ${count(records)}.`;
     this.lastNews = { text, until, name };
     Object.assign(known, { records, isAway: false, least: null, gain: null, backUntil: until });
   }

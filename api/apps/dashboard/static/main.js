@@ -44,6 +44,7 @@ const status = new Status((nodes, others) => {
   if (readsEverything()) {
     cluster.show(nodes);
     cluster.others(others);
+    post.review(nodes);
     steps.show(status.node, nodes);
   }
   line.named(nodes[0].name);

@@ -20,6 +20,7 @@ export class PostForm {
     this.onPosting = onPosting;
     this.onPosted = onPosted;
     this.busy = false;
+    this.lost = []; // the nodes that the result calls lost
     $("post").addEventListener("submit", (event) => {
       event.preventDefault();
       this.#post();
@@ -61,6 +62,12 @@ export class PostForm {
     $("post-cli").textContent = visible(words.filter(Boolean).join(" "));
   }
 
+  /** Take back a result that calls nodes lost, once they have caught up. */
+  review(nodes) {
+    const isBack = (name) => nodes.some((node) => node.name === visible(name) && node.in_sync);
+    if (this.lost.length && this.lost.every(isBack)) this.#show("", "");
+  }
+
   async #post() {
     if (this.busy) return;
     this.busy = true;
@@ -92,6 +99,7 @@ export class PostForm {
       return;
     }
     this.#show(answer.status === 202 || receipt.reach?.lost ? "partial" : "good", outcome(receipt));
+    this.lost = receipt.reach?.lost ?? [];
     this.onPosted(receipt);
     if (receipt.result === "stored") {
       $("post-raw").value = "";
@@ -101,6 +109,7 @@ export class PostForm {
   }
 
   #show(kind, text) {
+    this.lost = [];
     $("post-result").dataset.kind = kind;
     $("post-result").textContent = visible(text);
   }
