@@ -4,11 +4,14 @@ import subprocess
 import sys
 
 from tests.dayfly.commands import ENVIRONMENT, Result
+from tests.forked import run_forked
 from tests.processes import ROOT
+
+LAG_MS = 300_000
 
 PATIENT_DOCTOR = (
     "-c",
-    "from dayfly.cli.doctor import findings; findings.LAG_WARN_MS = findings.LAG_BAD_MS = 300_000; "
+    f"from dayfly.cli.doctor import findings; findings.LAG_WARN_MS = findings.LAG_BAD_MS = {LAG_MS}; "
     "from dayfly.__main__ import main; main()",
     "doctor",
 )
@@ -23,3 +26,10 @@ def patient_doctor(*arguments: str, **environment: str) -> Result:
     command = [sys.executable, *PATIENT_DOCTOR, *arguments]
     env = ENVIRONMENT | environment
     return Result(subprocess.run(command, input=b"", capture_output=True, cwd=ROOT, env=env, timeout=60))
+
+
+def forked_doctor(*arguments: str) -> Result:
+    """Like `patient_doctor`, but quicker. It does not follow its caller into a network namespace."""
+    limits = {f"dayfly.cli.doctor.findings.{name}": LAG_MS for name in ("LAG_WARN_MS", "LAG_BAD_MS")}
+    command = ["doctor", *arguments]
+    return Result(run_forked(command, input=b"", cwd=ROOT, env=ENVIRONMENT, timeout=60, constants=limits))

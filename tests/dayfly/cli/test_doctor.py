@@ -28,7 +28,7 @@ from dayfly.cli.peer_words import Peer
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.dayfly.commands import Result, answering, dayfly, on_terminal
-from tests.doctor import PATIENT_DOCTOR, patient_doctor
+from tests.doctor import PATIENT_DOCTOR, forked_doctor
 from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
 
 AHEAD = "import time\n_now = time.time_ns\ntime.time_ns = lambda: _now() + 300 * 10**9\n"
@@ -37,7 +37,7 @@ AHEAD = "import time\n_now = time.time_ns\ntime.time_ns = lambda: _now() + 300 *
 
 def doctor(node: NodeProcess, *options: str) -> Result:
     """Run doctor with the settings of this node."""
-    return patient_doctor(*node.arguments, *options)
+    return forked_doctor(*node.arguments, *options)
 
 
 def refused(node: NodeProcess) -> bool:
@@ -76,7 +76,7 @@ def test_two_nodes_that_are_well_are_found_well() -> None:
                 *("access", "open peer", "store", "journal", "files", "videos", "loop lag"),
             }
         }
-        without_settings = patient_doctor("--node", first.url)
+        without_settings = forked_doctor("--node", first.url)
         levels = set(level(without_settings))
         assert (without_settings.code, levels) == (0, {"good"}), without_settings.out
         quiet = doctor(first, "--quiet")
@@ -208,7 +208,7 @@ def test_a_node_with_https_is_found_there(tmp_path: Path) -> None:
     certificate, key = make_certificate(tmp_path)
     https = ("--http-cert", str(certificate), "--http-key", str(key))
     with lone_node(*https, tls=True) as node:
-        assert patient_doctor("--quiet", *node.arguments, "--ca", str(certificate)).code == 0
+        assert forked_doctor("--quiet", *node.arguments, "--ca", str(certificate)).code == 0
         assert doctor(node, "--quiet").code == 0
         stranger = dayfly("doctor", *node.arguments, HOME=str(tmp_path), XDG_STATE_HOME=str(tmp_path))
         assert stranger.code == 3

@@ -6,7 +6,7 @@ import signal
 import pytest
 
 from tests.dayfly.commands import dayfly, on_terminal
-from tests.doctor import patient_doctor
+from tests.doctor import forked_doctor
 from tests.hub import start_hub, states
 from tests.processes import cluster, free_port, wait_until
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.heavy
 
 
 def faults(node):
-    lines = patient_doctor(*node.arguments).lines
+    lines = forked_doctor(*node.arguments).lines
     return [f["found"] for f in lines if f["level"] != "good"]
 
 
