@@ -6,19 +6,20 @@ import sys
 from contextlib import closing
 from random import Random
 
+import pytest
+
 from storage.journal import restore
 from tests.releases.wheels import unpack
 from tests.storage.journals import T0, TTL_MS, add, clean, make_record, open_journal
 from validator import Record
+
+pytestmark = pytest.mark.usefixtures("any_memory")
 
 OLD_RELEASE = """
 import sys
 from pathlib import Path
 from dayfly.storage import open_store
 from dayfly.validator import Record, sign
-import pytest
-
-pytestmark = pytest.mark.usefixtures("any_memory")
 ttl_ms, now_ms = map(int, sys.argv[2:])
 store = open_store(ttl_ms, None, Path(sys.argv[1]), now_ms)
 print(store.report.restored, repr(store.report.damage))
@@ -60,6 +61,7 @@ def test_a_place_leaves_the_disk_with_its_record(tmp_path):
     assert places() == 0
 
 
+@pytest.mark.heavy
 def test_an_earlier_release_reads_and_extends_such_a_journal(tmp_path):
     data = tmp_path / "data"
     with closing(open_journal(data)) as store:
