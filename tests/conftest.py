@@ -161,8 +161,21 @@ def _one_process_at_a_time(collector: pytest.Collector) -> Generator[None]:
         yield
 
 
+@pytest.hookimpl(tryfirst=True)  # The marks must be there before `-m` selects by them.
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    _mark_later_cases_heavy(items)
     items.sort(key=_place)
+
+
+def _mark_later_cases_heavy(items: list[pytest.Item]) -> None:
+    """Leave one quick case of each parametrized test that is marked `heavy_after_first`."""
+    seen = set()
+    for item in items:
+        if item.get_closest_marker("heavy_after_first") and not item.get_closest_marker("heavy"):
+            test = item.nodeid.partition("[")[0]
+            if test in seen:
+                item.add_marker("heavy")
+            seen.add(test)
 
 
 def pytest_collection_finish() -> None:

@@ -48,6 +48,7 @@ def files(installed: Installed) -> set[str]:
     return {line.partition(",")[0] for line in record.read_text().splitlines()}
 
 
+@pytest.mark.heavy
 def test_only_the_product_is_installed_and_all_of_it(installed: Installed) -> None:
     """The package has every file of the product, and there are no tests, scripts or other packages."""
     there = files(installed)
@@ -69,6 +70,7 @@ def test_an_import_that_cannot_be_corrected_stops_the_build() -> None:
         hook["with_new_imports"](b"import json\nimport node.client\n", Path("api/app.py"))
 
 
+@pytest.mark.heavy
 def test_a_program_can_have_folders_with_the_names_of_ours(installed: Installed, application: Path) -> None:
     """The program imports its own `node` and `storage`. It gets the client from `dayfly`."""
     with lone_node() as node:
@@ -132,6 +134,7 @@ def test_it_works_beside_packages_with_the_names_of_ours(application: Path) -> N
             process.terminate()
 
 
+@pytest.mark.heavy
 def test_the_page_on_embedding_works_as_a_pytest_file(installed: Installed, application: Path) -> None:
     *finite, _runs_for_ever = examples((ROOT / "docs/embedding.md").read_text())
     (application / "test_page.py").write_text("\n".join(example.code for example in finite))

@@ -69,6 +69,7 @@ async def test_topics_and_values_hold_no_texts(it):
     assert 1 <= len(texts) <= 5  # the current value is one
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("slice_s", [0, 60])
 async def test_lists_are_whole_however_short_the_slices_and_read_little_more(it, monkeypatch, slice_s):
     monkeypatch.setattr("storage.journal.rows.SLICE_S", slice_s)
@@ -151,6 +152,7 @@ def damage(node, id, attributes=None):
     overwrite(path.parent, b"intact", b"broken")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("asked", [("/listAllRecentData",), ("/v1/records", NDJSON), ("/logs/json?poll=1",)])
 async def test_a_list_that_finds_a_damaged_row_breaks_off_and_the_next_one_warns(it, asked):
     fill(it.node)

@@ -145,6 +145,7 @@ async def test_refused_peers_do_not_fill_the_log() -> None:
         assert sum(log["event"] == "link refused" for log in logs) == REFUSALS_MAX
 
 
+@pytest.mark.heavy
 async def test_members_that_come_and_go_do_not_fill_the_log() -> None:
     """All links that open and close cause at most `LINKS_LOGGED_MAX` log lines a minute."""
     async with running(config()) as node:

@@ -36,6 +36,7 @@ conflicting = st.lists(
 )
 
 
+@pytest.mark.heavy_after_first
 @every_store
 @given(records=conflicting, data=st.data())
 def test_any_order_and_repetition_of_records_ends_in_the_same_state(
@@ -53,6 +54,7 @@ def test_any_order_and_repetition_of_records_ends_in_the_same_state(
             assert store.statistics().bytes == sum(r.size_bytes for r in kept.values())
 
 
+@pytest.mark.heavy_after_first
 @every_store
 @given(slices=st.lists(conflicting, max_size=3), first_stays=st.booleans(), data=st.data())
 def test_add_many_gives_the_same_result_as_add_for_each(
@@ -160,6 +162,7 @@ actions = st.lists(
 )
 
 
+@pytest.mark.heavy_after_first
 @every_store
 @settings(max_examples=60)
 @given(script=actions)
@@ -188,6 +191,7 @@ def test_a_store_answers_like_a_dict_under_any_clock(
         assert len(store.window(b"", b"\xff" * 40)) == 0
 
 
+@pytest.mark.heavy_after_first
 @every_store
 @given(
     script=st.lists(st.tuples(st.integers(0, 9), st.sampled_from("abcdefgh"), st.integers(0, 3)), max_size=60)

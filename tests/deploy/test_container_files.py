@@ -85,6 +85,7 @@ def variables(name: str) -> dict[str, str]:
     return {variable["name"]: variable.get("value", "any") for variable in container(name)["env"]}
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", ["compose.yaml", "kubernetes/statefulset.yaml"])
 def test_a_node_takes_the_variables(name: str) -> None:
     """Each variable is a setting, and `dayfly up` accepts its value.

@@ -39,6 +39,7 @@ def play(folder: Path, rules: str) -> subprocess.CompletedProcess[str]:
     return promtool("test", "rules", scenes)
 
 
+@pytest.mark.heavy
 def test_the_alerts_fire_when_they_should(tmp_path: Path) -> None:
     """The alerts fire in the scenes of `alerts_test.yaml` that are meant for them, and in no others."""
     played = promtool("test", "rules", SCENES)

@@ -34,6 +34,7 @@ def mistakes(folder: Path, unit: str) -> list[str]:
     return [line for line in (checked.stdout + checked.stderr).splitlines() if "dayfly.service" in line]
 
 
+@pytest.mark.heavy
 def test_systemd_accepts_every_line_of_the_unit(tmp_path: Path) -> None:
     """systemd has nothing to say about the unit, but it does about one with a typing error."""
     assert mistakes(tmp_path, UNIT) == []

@@ -22,6 +22,7 @@ def run_in_checkout(name: str, *arguments: str) -> str:
     ).stdout
 
 
+@pytest.mark.heavy
 def test_what_one_example_publishes_another_follows(installed: Installed, tmp_path: Path) -> None:
     """`follow.py` prints the two lines that `publish.py` posted. Both use an installed Dayfly."""
     with lone_node() as node:
@@ -39,6 +40,7 @@ def test_what_one_example_publishes_another_follows(installed: Installed, tmp_pa
     assert lines == {"hosts/web/0: up\n", "hosts/web/1: busy\n"}
 
 
+@pytest.mark.heavy
 def test_a_validator_of_your_own() -> None:
     """The example validator accepts JSON. For other texts it says what is wrong."""
     refused, listed = run_in_checkout("only_json.py", '{"celsius": 21.4}', "hello").splitlines()

@@ -31,6 +31,7 @@ def sent(left_s: float, raw: str = "hello") -> bytes | None:
     )
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("age_s", "lives"),
     [(DAY - 60, 1), (DAY - 10, 1), (DAY - 9, 0), (DAY, 0), (2 * DAY, 0), (0, 1), (-9, 1), (-3600, 1)],

@@ -151,6 +151,7 @@ def test_mutated_frames_cost_the_sender_its_link_and_nothing_else(nodes: Cluster
     assert banned > len(ends) // 2, "too few damaged messages closed their link"
 
 
+@pytest.mark.heavy
 def test_mutated_handshakes_are_refused_and_nothing_else(nodes: Cluster) -> None:
     """The test sends damaged handshakes, other protocols, or nothing. After that a correct handshake still
     works."""

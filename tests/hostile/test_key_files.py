@@ -45,6 +45,7 @@ def key_lines(rng: Random) -> dict[str, list[str]]:
     }
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("kind", READERS)
 def test_mutated_key_files_are_read_or_refused(tmp_path: Path, kind: str) -> None:
     """The only exception is `KeyFileError`. No error contains a secret, and no file stays open."""

@@ -33,6 +33,7 @@ def printed_ids(done):
     return [json.loads(line)["id"] for line in done.stdout.splitlines()]
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("id", DOTTED)
 def test_an_id_with_a_dot_is_like_any_other(running, id):
     client = Client(running.url)
@@ -50,6 +51,7 @@ def test_an_id_with_a_dot_is_like_any_other(running, id):
     assert running.get(f"/v1/records?since={cursor}")["retracted"] == [id]
 
 
+@pytest.mark.heavy
 def test_the_original_route_files_and_commands_take_a_leading_dot(running, tmp_path):
     original = json.dumps({"id": ".x/original", "raw": "a", "signature": sign("a")})
     assert running.ask("POST", "/postNewData", original).status == 200
@@ -74,6 +76,7 @@ def test_two_prefixes_are_reserved(running, id):
         assert refused.value.code == "bad-id"
 
 
+@pytest.mark.heavy
 def test_list_limit_pages_from_the_oldest(running):
     running.post_batch(["a"] * 3, "paged/")
     first = dayfly(running, "list", "--prefix", "paged/", "--limit", "1")

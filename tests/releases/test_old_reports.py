@@ -10,6 +10,7 @@ from tests.api.live import live
 REPORT = "/v1/series/jobs/a?in=1h&back=back"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "parameter",
     ["rid=7", "rid=%81", "took=long", "took=", "exit=none", "failures=0", "keep_output=maybe", "define=1"],

@@ -2,12 +2,15 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.processes import ROOT
 from tests.releases.surface import surface
 
 KINDS = {"name", "argument", "command", "flag", "setting", "route", "field", "code", "metric"}
 
 
+@pytest.mark.heavy
 def test_nothing_public_of_a_release_is_gone():
     listings = {path.stem: path.read_text().splitlines() for path in Path(__file__).parent.glob("surfaces/*")}
     assert {line.split()[0] for lines in listings.values() for line in lines} == KINDS

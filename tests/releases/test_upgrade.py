@@ -141,6 +141,7 @@ def test_this_version_goes_on_where_the_last_release_stopped(
         c.wait_equal(3)
 
 
+@pytest.mark.heavy
 def test_labels_wait_until_the_last_old_node_is_upgraded(tmp_path: Path) -> None:
     """Release 0.1.0 would take a record with a title for another one. So nobody can post any beside it,
     and the error says which node to upgrade."""

@@ -52,6 +52,7 @@ def prepare(checkout: Path, kind: str = "runtime", **more: str) -> Ended:
     return run([script], **more)
 
 
+@pytest.mark.heavy
 def test_launch_works_from_any_folder() -> None:
     """`--help` must show the help text of `dayfly demo`, although the current folder is a different one."""
     ended = run([ROOT / "scripts" / "launch", "--help"])
@@ -68,6 +69,7 @@ def test_dayfly_works_by_a_link_and_is_set_up_once(tmp_path: Path) -> None:
     assert ended.stderr == ""
 
 
+@pytest.mark.heavy
 def test_modules_in_the_current_folder_are_not_taken_for_ours(tmp_path: Path) -> None:
     """A file `node.py` in the current folder must not be imported."""
     (tmp_path / "node.py").write_text("raise SystemExit('the wrong one')\n")

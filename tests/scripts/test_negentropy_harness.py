@@ -150,6 +150,7 @@ def test_the_largest_timestamp_is_accepted() -> None:
     assert (result.returncode, result.stdout.splitlines()[1:]) == (0, [f"have,{ID}", "done"])
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("limit", ["100", "4095", "-1", "many", ""])
 def test_a_bad_frame_limit_is_a_usage_error(limit: str) -> None:
     """The exit code is 2 before any input is read, and the message names the variable."""

@@ -106,6 +106,7 @@ def test_a_seed_that_fails_is_named_with_all_it_drew_and_how_to_run_it_again(
 # --- scenarios ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 def test_a_scenario_at_several_sizes_ends_with_a_table_of_them() -> None:
     """The table has one column for each size and readable labels. Standard error is empty."""
     ended = run("--scenario", "steady", "--nodes", "4", "--nodes", "9", "--records", "5", "--seconds", "1")
@@ -116,6 +117,7 @@ def test_a_scenario_at_several_sizes_ends_with_a_table_of_them() -> None:
     assert rows["links per node, median"] == ["3", "8"]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("scenario", ["steady", "crash", "origin-dies", "partition", "churn"])
 def test_every_scenario_tells_its_figures_as_json(scenario: str) -> None:
     """The output has one line for each size, and all promises are kept."""
@@ -169,6 +171,7 @@ def test_without_matplotlib_plot_says_how_to_install_it(monkeypatch: pytest.Monk
     assert "pip install matplotlib" in ended.stderr
 
 
+@pytest.mark.heavy
 def test_a_scenario_that_does_not_deliver_ends_with_1_and_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     """The test switches off reconciliation, so records stay missing."""
 

@@ -189,6 +189,7 @@ def test_a_journal_of_a_later_version_is_left_alone(tmp_path: Path) -> None:
     assert (tmp_path / "journal.sqlite").read_bytes() == before
 
 
+@pytest.mark.heavy
 def test_a_locked_journal_is_not_reported_as_damaged(tmp_path: Path) -> None:
     """For example, somebody has opened the journal with the sqlite3 command. The error says that it is
     locked. Later the node can use it again.

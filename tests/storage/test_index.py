@@ -105,6 +105,7 @@ IndexMachine.TestCase.settings = settings(max_examples=60, stateful_step_count=3
 test_an_index_answers_like_a_sorted_list = IndexMachine.TestCase
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("order", ["oldest first", "newest first", "shuffled"])
 def test_an_index_of_the_real_chunk_size_keeps_ranks_and_sums_in_any_order(order: str) -> None:
     """Ranks and sums stay correct while thousands of chunks are split and merged."""

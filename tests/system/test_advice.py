@@ -2,6 +2,8 @@
 
 import secrets
 
+import pytest
+
 from dayfly import Client
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import dayfly
@@ -12,6 +14,7 @@ def warnings(node):
     return "\n".join(f"{each['found']}; {each['fix']}" for each in node.get("/v1/status")["warnings"])
 
 
+@pytest.mark.heavy
 def test_both_nodes_warn_after_one_has_restarted_with_another_ttl(tmp_path):
     with cluster("--down-after", "10m") as c:
         nas, pi = (c.add("--name", name, "--data-dir", str(tmp_path / name)) for name in ("nas", "pi"))
@@ -26,6 +29,7 @@ def test_both_nodes_warn_after_one_has_restarted_with_another_ttl(tmp_path):
         wait_until(lambda: "cannot link" not in warnings(nas), "the warning has ended")
 
 
+@pytest.mark.heavy
 def test_a_machine_that_is_down_is_not_said_to_lack_apprise(tmp_path):
     key = tmp_path / "key"
     key.write_text("dayfly1:" + secrets.token_urlsafe(32))

@@ -8,6 +8,8 @@ import sys
 import time
 from http.client import HTTPConnection
 
+import pytest
+
 from tests.processes import cluster, wait_until
 
 REPORT = "/v1/series/jobs/backup?in=10s&back=again"
@@ -61,6 +63,7 @@ def test_the_alarm_outlives_the_sender_and_the_node_that_took_the_report(record_
             assert [record["raw"] for record in node.listing()] == ["no backup", "again"]
 
 
+@pytest.mark.heavy
 def test_a_node_that_was_frozen_through_the_renewals_raises_no_false_alarm():
     with cluster() as c:
         frozen, taker, _ = c.start(3)

@@ -74,6 +74,7 @@ def plain_server(may_read):
             server.shutdown()
 
 
+@pytest.mark.heavy
 def test_targets_receive_during_the_upload_and_never_a_broken_one():
     with lone_node() as reader, relay_to(reader.port) as form, relay_to(reader.port) as tus:
 

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from storage.journal.file import JournalFile
 from tests.processes import cluster, free_port
 from tests.system.durable import durable_node, fill_journal, running
@@ -19,6 +21,7 @@ def slow_down_commits():
     JournalFile.commit = slowly
 
 
+@pytest.mark.heavy
 def test_a_new_node_waits_for_its_disk_and_is_ready_only_with_all_records(tmp_path):
     (tmp_path / "old").mkdir()
     fill_journal(tmp_path / "old", RECORDS)

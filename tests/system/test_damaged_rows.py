@@ -4,6 +4,8 @@ import shutil
 from contextlib import contextmanager, suppress
 from http.client import HTTPException
 
+import pytest
+
 from tests.processes import cluster, wait_until
 from tests.storage.journals import overwrite
 from tests.system.durable import fill_journal, log_lines
@@ -58,6 +60,7 @@ def test_a_changed_text_is_never_served_and_a_peer_repairs_it(tmp_path):
         assert log_lines(node, "the journal was damaged") == []
 
 
+@pytest.mark.heavy
 def test_a_destroyed_page_gives_errors_until_a_peer_has_sent_its_records(tmp_path):
     with node_and_later_peer(tmp_path) as (node, start_peer):
         journal = (tmp_path / "node" / "journal.sqlite").read_bytes()
@@ -84,6 +87,7 @@ def restart_without_a_page(node, folder):
     node.start().wait_ready()
 
 
+@pytest.mark.heavy
 def test_a_repair_that_lost_records_is_told_until_it_is_dismissed(tmp_path):
     with node_and_later_peer(tmp_path) as (node, _):
         restart_without_a_page(node, tmp_path / "node")
@@ -98,6 +102,7 @@ def test_a_repair_that_lost_records_is_told_until_it_is_dismissed(tmp_path):
         assert node.start().wait_ready().get("/v1/status")["ok"]
 
 
+@pytest.mark.heavy
 def test_only_a_peer_that_had_records_makes_up_for_a_repair(tmp_path):
     def is_in_sync():
         return any(peer["in_sync"] for peer in node.peers)

@@ -27,6 +27,7 @@ KILLS_PER_DIRECTORY = 8 if LONG else 3
 """After this number of kills the test uses a new data directory, so that starting and listing stay fast."""
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("memory", ["64MiB", "2KiB"])
 @pytest.mark.parametrize("round", range(KILLS // KILLS_PER_DIRECTORY))
 @pytest.mark.timeout(60 + 10 * KILLS_PER_DIRECTORY)
@@ -99,6 +100,7 @@ def test_records_of_peers_are_kept_too(tmp_path: Path) -> None:
         assert holder.get("/v1/node")["journal"]["restored"] == 1
 
 
+@pytest.mark.heavy
 def test_a_node_finds_its_cluster_again_by_the_saved_peers(tmp_path: Path) -> None:
     """The node restarts without --join and multicast, and with a different port. The saved address of one
     peer must be enough."""

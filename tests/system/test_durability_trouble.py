@@ -58,6 +58,7 @@ def refusal(node: NodeProcess, raw: str, id: str) -> str:
     return reason
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("memory", ["64MiB", "0"])
 def test_on_a_full_disk_posts_are_refused_and_all_else_goes_on(small_disk: Path, memory: str) -> None:
     """Posts get status 507 with the reason. Reads, messages between nodes and health checks still work. When
@@ -134,6 +135,7 @@ def test_what_could_not_be_saved_until_the_stop_is_told(tmp_path: Path) -> None:
         assert told["reason"].startswith("1 records could not be saved: ")
 
 
+@pytest.mark.heavy
 def test_a_node_whose_files_are_damaged_serves_what_is_whole_and_says_so(tmp_path: Path) -> None:
     """First a byte in the journal is changed, then the write-ahead log is cut off. The node must report it
     and still serve all intact records."""

@@ -8,6 +8,7 @@ from tests.processes import caught_failures, cluster, wait_until
 from tests.system import exceptions
 
 
+@pytest.mark.heavy
 @pytest.mark.part_fails
 @pytest.mark.parametrize("part", ["videos", "files", "values"])
 def test_posts_and_alarms_go_on_and_the_status_names_the_part(part, tmp_path):

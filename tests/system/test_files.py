@@ -67,6 +67,7 @@ def test_a_file_reaches_every_node_and_leaves_every_disk(nodes: list[NodeProcess
     wait_until(lambda: not any("bytes" in names for _, _, names in os.walk(home)), "all copies are deleted")
 
 
+@pytest.mark.heavy
 def test_a_node_on_demand_fetches_what_is_read_and_drops_only_spare_copies(nodes: list[NodeProcess]) -> None:
     a, _, small, _ = nodes
     put(small, "own", noise(3 * MIB))
@@ -91,6 +92,7 @@ def test_a_node_that_cannot_keep_a_file_sends_the_client_on(nodes: list[NodeProc
     assert "set --data-dir" in off.ask("PUT", "/v1/files/x", b"x").json()["detail"]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("part", ["bytes", "pages"])
 def test_a_flipped_bit_is_found_and_mended(nodes: list[NodeProcess], home: Path, part: str) -> None:
     a, b, *_ = nodes

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from dayfly import Client
 from tests.dayfly.commands import ENVIRONMENT, Result, dayfly
 from tests.forked import run_forked
@@ -49,6 +51,7 @@ def test_a_small_node_is_named_by_the_others_and_warns_its_readers():
         assert pi.ask("PUT", "/v1/series/jobs/new?in=1h&back=back", "late").status == 507
 
 
+@pytest.mark.heavy
 def test_reports_survive_a_kill_and_count_after_a_start_with_lower_limits(tmp_path):
     with cluster("--data-dir", str(tmp_path)) as nodes:
         node = nodes.add("--records-max", "300").wait_ready()
@@ -69,6 +72,7 @@ def test_reports_survive_a_kill_and_count_after_a_start_with_lower_limits(tmp_pa
         assert texts(node, "jobs/") == ["jobs/a failed\nbroke", "back"]
 
 
+@pytest.mark.heavy
 def test_the_log_says_once_that_the_store_is_full_and_once_that_it_has_room():
     full, room = "its store is full (--bytes-max 2097152)", "has room for posts again"
     with cluster() as nodes:

@@ -77,6 +77,7 @@ def publish(node):
         assert client.publish("alerts", LARGE) == 0
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     "post", [single, put_with_wait_1, batch, legacy, ntfy, json_socket, legacy_socket, publish]
 )

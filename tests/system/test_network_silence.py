@@ -89,6 +89,7 @@ def run_beside_a_cable(*options: str) -> Seen:
     return Seen(seen["sent"], seen["listening"])
 
 
+@pytest.mark.heavy
 def test_nothing_leaves_loopback_by_default() -> None:
     """Two nodes find each other and exchange a record. They send no packet on the cable, and open no port for
     other machines."""

@@ -76,6 +76,7 @@ def test_more_files_cross_the_server_than_it_can_hold(nodes: list[NodeProcess]) 
     assert copy_on(laptop, "2")["state"] == "on-demand"
 
 
+@pytest.mark.heavy
 def test_waits_count_the_far_nodes_that_keep_files(nodes: list[NodeProcess], tmp_path: Path) -> None:
     _, a, b, *_ = nodes
     reach = put(a, "waited?wait=all", noise(MIB))["reach"]

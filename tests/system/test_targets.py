@@ -34,6 +34,7 @@ def results(node: NodeProcess, id: str) -> list[int]:
     return now()
 
 
+@pytest.mark.heavy
 def test_each_target_gets_its_own_true_result() -> None:
     """Two work although their connections break. Four fail. No secret is shown."""
     with (

@@ -425,6 +425,7 @@ async def answers_of(endpoints, clients):
         yield f"Redis {name}", [await redis_cell(endpoints, commands, client) for client in clients]
 
 
+@pytest.mark.heavy
 async def test_each_kind_of_credential_gets_its_recorded_answers():
     names, table = [], []
     for flags, entries, clients in NODES.values():

@@ -101,6 +101,7 @@ ROUTES = [
 ]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("fast", [True, False])
 async def test_rights_come_before_any_other_answer(fast):
     """So 404, 409 and 410 tell nothing about another prefix."""
@@ -247,6 +248,7 @@ async def test_the_state_of_the_node_needs_the_right_to_read_everything():
         assert "records" in await it.get_json(everything, "/v1/node")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("end", ["revoked", "expired", "removed"])
 async def test_the_end_of_a_token_ends_its_requests(end, monkeypatch):
     async with site() as it:

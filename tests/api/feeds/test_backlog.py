@@ -71,6 +71,7 @@ def listens(node):
     return False
 
 
+@pytest.mark.heavy
 def test_no_kind_of_feed_replays_what_the_node_copies():
     with cluster() as c, ExitStack() as stack:
         address, redis_port = f"127.0.0.1:{free_port()}", free_port()

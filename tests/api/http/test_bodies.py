@@ -132,6 +132,7 @@ async def test_a_body_that_comes_too_slowly_is_408(virtual_clock: trio.abc.Clock
         assert app.stored == []
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(("pause_s", "status"), [(0.25, 200), (2, 408)])
 async def test_a_long_body_may_come_slowly_but_not_stall(virtual_clock, pause_s, status):
     async with running(QuartApp().asgi, HttpLimits(body_timeout_s=0.3, upload_timeout_s=1)) as server:
@@ -207,6 +208,7 @@ async def test_a_handler_does_not_outlive_its_client_for_ever(is_reset: bool) ->
         assert (app.stored, server.statistics.connections_cut) == ([], 1)
 
 
+@pytest.mark.heavy
 async def test_200_000_chunks_of_one_byte_cost_little_and_hold_nobody_up(
     virtual_clock: trio.abc.Clock,
 ) -> None:
@@ -242,6 +244,7 @@ async def test_the_body_of_a_refused_request_is_not_read_chunk_by_chunk() -> Non
             assert (answer.status, answer.headers.get("connection")) == (421, connection)
 
 
+@pytest.mark.heavy
 async def test_a_body_in_small_chunks_of_a_sane_size_passes() -> None:
     """A request body may come in ten thousand chunks of 64 bytes."""
     app = QuartApp()
@@ -251,6 +254,7 @@ async def test_a_body_in_small_chunks_of_a_sane_size_passes() -> None:
         assert len(app.stored[0]) == 640_000
 
 
+@pytest.mark.heavy
 async def test_a_stream_comes_whole_and_others_are_served_meanwhile() -> None:
     """After each piece of a long answer, other requests get their turn."""
     async with running(QuartApp().asgi) as server:
@@ -295,6 +299,7 @@ async def test_head_of_a_stream_does_not_run_it() -> None:
         assert (await client.ask(post(b"x", "/records"))).status == 200
 
 
+@pytest.mark.heavy
 async def test_a_hundred_early_answers_leave_nothing_behind() -> None:
     """The server closes connections that it answered before the whole body had arrived.
 

@@ -71,6 +71,7 @@ async def test_one_address_cannot_take_every_place() -> None:
         assert server.statistics.connections_refused == 1
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("make", [PlainApp, lambda: QuartApp().asgi])
 async def test_a_used_connection_that_idles_is_closed(
     make: Callable[[], PlainApp], virtual_clock: trio.abc.Clock
@@ -90,6 +91,7 @@ async def test_a_used_connection_that_idles_is_closed(
         assert server.statistics.connections_cut == 0
 
 
+@pytest.mark.heavy
 async def test_a_request_in_time_keeps_the_connection(virtual_clock: trio.abc.Clock) -> None:
     """The time limit for an idle connection starts again after each answer."""
     async with running(PlainApp(), HttpLimits(keep_alive_timeout_s=1.5)) as server:
@@ -130,6 +132,7 @@ async def test_a_silent_connection_is_cut() -> None:
         await server.all_closed()
 
 
+@pytest.mark.heavy
 async def test_a_client_that_does_not_read_is_cut(virtual_clock: trio.abc.Clock) -> None:
     """The server disconnects a client that does not read its answer. Other clients are served meanwhile."""
     async with running(PlainApp(), HttpLimits(write_timeout_s=0.3)) as server:
@@ -142,6 +145,7 @@ async def test_a_client_that_does_not_read_is_cut(virtual_clock: trio.abc.Clock)
         assert server.statistics.connections_cut == 5
 
 
+@pytest.mark.heavy
 async def test_a_slow_reader_is_served_as_long_as_it_reads(virtual_clock: trio.abc.Clock) -> None:
     """The time limit for sending is for each 64 KiB, not for the whole answer."""
     async with running(PlainApp(), HttpLimits(write_timeout_s=1.0)) as server:
@@ -185,6 +189,7 @@ async def answered_early(server: Running) -> None:
     await client.answer()
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("state", [deaf, busy, subscribed, uploading, answered_early])
 async def test_the_shutdown_waits_no_longer_than_the_grace(
     state: Callable[[Running], Awaitable[None]], virtual_clock: trio.abc.Clock

@@ -296,6 +296,7 @@ def test_a_media_type_is_returned_without_its_parameters(content_type: str, kind
     assert media_type(content_type) == kind
 
 
+@pytest.mark.heavy
 async def test_a_node_answers_alike_every_way() -> None:
     """The answer to a post is the same on the fast path, with a chunked body, and through Quart."""
 

@@ -88,6 +88,7 @@ def test_deeply_nested_json_is_refused_at_once(bracket: bytes) -> None:
     assert time.thread_time() - start < 0.1
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("item", [b"[]", b"{}", b'""', b"[" * 99 + b"]" * 99])
 def test_unknown_fields_may_hold_any_number_of_items(item: bytes) -> None:
     """Unknown fields are skipped, which takes less than 0.1 s for 8 MiB on a quiet machine."""

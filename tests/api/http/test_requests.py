@@ -284,6 +284,7 @@ async def test_a_client_that_shuts_its_sending_side_still_gets_its_answer() -> N
         await server.all_closed()
 
 
+@pytest.mark.heavy
 async def test_a_half_closed_client_that_reads_slowly_gets_a_long_answer(
     virtual_clock: trio.abc.Clock,
 ) -> None:

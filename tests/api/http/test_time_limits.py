@@ -9,6 +9,7 @@ from tests.api.rawhttp import GET, eventually, post, running
 from tests.api.small_apps import PlainApp
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("limit", "limit_s", "sent", "heard"),
     [

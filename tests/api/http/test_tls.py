@@ -137,6 +137,7 @@ async def test_an_early_answer_reaches_a_client_that_still_sends(files: tuple[Pa
             assert await client.stream.receive_some() == b""
 
 
+@pytest.mark.heavy
 async def test_a_silent_or_strange_client_is_cut_and_keeps_nobody_waiting(
     files: tuple[Path, Path], virtual_clock: trio.abc.Clock
 ) -> None:

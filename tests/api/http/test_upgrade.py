@@ -60,6 +60,7 @@ async def test_sending_to_a_lost_client_does_not_block_others() -> None:
         await server.all_closed()
 
 
+@pytest.mark.heavy
 async def test_a_subscriber_that_does_not_read_is_cut() -> None:
     """The time limit for writing holds for WebSockets too.
 
@@ -135,6 +136,7 @@ async def test_messages_sent_before_the_hang_up_are_still_delivered() -> None:
         assert app.heard == ["last"]
 
 
+@pytest.mark.heavy
 async def test_a_client_that_is_silent_even_to_a_ping_is_cut(virtual_clock: trio.abc.Clock) -> None:
     """A client that does not answer pings is disconnected. Plain hypercorn does not check for the answers."""
     async with running(PlainApp(), HttpLimits(websocket_ping_interval_s=0.5, linger_timeout_s=0.2)) as server:

@@ -225,6 +225,7 @@ def test_a_url_may_contain_letters_as_they_were_typed(node):
     assert answers[4]["message"] == "Tür"
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("kind", [JSON, NDJSON])
 @pytest.mark.parametrize("field", ["ttl", "id", "signature", "title", "Ttl", "attributes", "unknown"])
 def test_no_answer_repeats_a_large_field(node, kind, field):
@@ -250,6 +251,7 @@ async def test_the_legacy_socket_reads_any_encoding_and_counts_what_it_stored():
         assert [record.raw for _, record in it.node.arrivals(0, 10)] == ["Tür"] * 3
 
 
+@pytest.mark.heavy
 def test_an_object_has_at_most_100000_fields(node):
     unknown = {f"field{number}": "x" for number in range(99_999)}
     assert stored(node, post(node, {"raw": "kept", **unknown}))["raw"] == "kept"

@@ -204,6 +204,7 @@ def test_bad_input_gets_the_right_status_and_a_clear_message(
     check(put_to(node, route, case), route, case)
 
 
+@pytest.mark.heavy
 def test_the_messages_name_the_field() -> None:
     """The error message for bad input says enough to correct it."""
     with lone_node() as node:

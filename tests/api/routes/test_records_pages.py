@@ -66,6 +66,7 @@ def test_pages_walk_all_records_in_order_of_arrival(node: NodeProcess, limit: in
     assert page(node, since=cursor, prefix="p/")["records"] == []
 
 
+@pytest.mark.heavy
 def test_pages_lose_and_double_nothing_while_records_are_added() -> None:
     """A client that follows the cursors sees every record once, including those added while it reads."""
     with lone_node() as node:

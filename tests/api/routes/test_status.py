@@ -79,6 +79,7 @@ def test_the_node_shows_every_limit(node: NodeProcess) -> None:
     assert limits["http"]["body_bytes_max"] == 8 << 20
 
 
+@pytest.mark.heavy
 def test_peers_are_listed_with_what_is_known_of_them() -> None:
     """Two nodes list each other with name, address, state and version."""
     with cluster() as c:

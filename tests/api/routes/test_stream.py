@@ -265,6 +265,7 @@ async def test_clients_that_do_not_read_are_disconnected_and_others_miss_nothing
         assert it.feeds.statistics.open["raw"] == len(readers)
 
 
+@pytest.mark.heavy
 async def test_a_client_that_did_not_read_can_continue_without_loss(virtual_clock: trio.abc.Clock) -> None:
     """A client that was disconnected because it did not read can continue from its last cursor."""
     async with live(HttpLimits(write_timeout_s=0.3, linger_timeout_s=0.3, vanished_timeout_s=300)) as it:

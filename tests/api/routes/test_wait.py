@@ -66,6 +66,7 @@ def test_of_a_batch_each_record_that_is_held_has_its_reach(node: NodeProcess) ->
     assert [r.get("reach", {}).get("ok") for r in results] == [1, None, 1, 1]
 
 
+@pytest.mark.heavy
 def test_a_whole_batch_can_wait(node: NodeProcess) -> None:
     """`wait` works for a batch of ten thousand records."""
     body = "\n".join(f'{{"raw": "x", "id": "many{n}"}}' for n in range(10_000))

@@ -76,6 +76,7 @@ def test_an_announced_record_is_requested_if_its_push_does_not_come() -> None:
     assert mesh.run_until(mesh.equal, 1) < 0.3
 
 
+@pytest.mark.heavy
 def test_many_records_are_announced_together() -> None:
     """With one record per millisecond, a node sends announcements only every 50 ms. The first ones come after
     10 ms.

@@ -137,6 +137,7 @@ def test_a_record_that_was_lost_everywhere_is_found_by_the_next_ping() -> None:
     assert mesh.run_until(mesh.equal, 30) < 8
 
 
+@pytest.mark.heavy
 def test_a_new_node_is_ready_when_it_has_copied_each_record_once() -> None:
     """The new node has ten peers, but copies the records from only one of them."""
     mesh = make(10)
@@ -179,6 +180,7 @@ def test_nodes_that_restart_together_wait_for_the_records() -> None:
     assert [len(n.listing()) for n in young] == [500, 500]
 
 
+@pytest.mark.heavy
 def test_both_sides_of_a_cut_network_exchange_their_records() -> None:
     """Clients post on both sides while the network is cut in two. Soon after it is whole again, all nodes
     have the same records, and only one for each id.
@@ -288,6 +290,7 @@ def test_nodes_with_skewed_clocks_settle_without_endless_reconciliation() -> Non
     assert sum(rounds) < 20, rounds
 
 
+@pytest.mark.heavy
 def test_an_idle_link_costs_the_same_with_any_number_of_records() -> None:
     """A ping contains only a fingerprint. So its size does not depend on the number of records."""
     rates: list[float] = []

@@ -155,6 +155,7 @@ def diverged(mesh, number, ids, join=()):
     return node
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(("ours", "theirs"), [(30, 20), (20, 20), (20, 30), (3000, 1200)])
 @pytest.mark.parametrize("number", [1, 3])
 def test_ready_means_caught_up_whatever_each_side_holds(number, ours, theirs):

@@ -56,6 +56,7 @@ async def pair(one: dict[str, str], two: dict[str, str]) -> AsyncGenerator[tuple
             yield listening, dialling
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("one", "two", "at_one", "at_two"),
     [

@@ -79,6 +79,7 @@ def test_posts_do_not_wait_for_a_silent_peer_again() -> None:
     assert (given_up, window.behind) == (False, True)
 
 
+@pytest.mark.heavy
 def test_a_peer_that_never_acknowledges_needs_little_memory() -> None:
     """If a peer never acknowledges anything, the node must not remember every record that it sent to this
     peer.

@@ -195,6 +195,7 @@ def test_send_now_writes_nothing_to_a_closed_stream(
     trio.run(check)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("drain", [True, False])
 async def test_a_goodbye_never_comes_in_the_middle_of_a_frame(
     ends: tuple[socket.socket, socket.socket],

@@ -167,6 +167,7 @@ def test_a_join_address_is_dialled_for_ever_with_growing_pauses() -> None:
     assert len(pauses) > 7 * 86400 / BACKOFF_S_MAX
 
 
+@pytest.mark.heavy
 def test_a_thousand_silent_members_do_not_delay_a_join_address() -> None:
     """The node handles them in groups, ten times a second, and still finds time to connect to a join address
     and to a node that sent a beacon.

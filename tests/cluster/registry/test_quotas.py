@@ -47,6 +47,7 @@ def test_a_table_that_checks_have_filled_takes_a_peers_destination_member_and_pa
     assert "ignores entries" in room_warnings(full)[-1].found
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("kind", ["pause", "told"])
 def test_tombstones_of_one_kind_push_out_no_others(kind):
     removed = [Entry(key, 2, b"") for key in ("rule/old", "member/old", "check/ops/old")]

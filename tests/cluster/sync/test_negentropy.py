@@ -252,6 +252,7 @@ def test_a_node_that_lacks_all_newer_records_learns_where_they_begin(
         )
 
 
+@pytest.mark.heavy
 def test_fine_ranges_cost_less_for_scattered_differences() -> None:
     """100 of 20,000 records are missing at random places. With `FINE` ranges, finding them needs a sixth
     fewer bytes than with those of the reference implementation.

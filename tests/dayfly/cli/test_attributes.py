@@ -85,6 +85,7 @@ def test_a_command_gets_the_attributes_and_never_runs_for_a_tombstone(
     assert file.read_text().splitlines() == ["run/1 Tür a,b", "run/2  "]
 
 
+@pytest.mark.heavy
 def test_retract_says_what_it_cannot_do(node: NodeProcess) -> None:
     """On a terminal, the command ends with what a retraction cannot undo. It also shows typing errors."""
     node.post("sesame", "secret")
@@ -106,6 +107,7 @@ def test_an_empty_pipe_takes_nothing_back(node: NodeProcess) -> None:
     assert node.get("/v1/records/piped")["raw"] == "text"
 
 
+@pytest.mark.heavy
 def test_retract_waits_for_all_nodes_and_ends_with_4_when_it_fell_short() -> None:
     """`--wait all` tells on how many nodes the text is gone."""
     with cluster() as c:

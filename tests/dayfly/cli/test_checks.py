@@ -167,6 +167,7 @@ def allow_one_check():
     QUOTAS["check"] = QUOTAS["check"]._replace(entries=1)
 
 
+@pytest.mark.heavy
 def test_a_node_without_room_for_the_check_is_not_called_old():
     with cluster() as full:
         node = full.add()

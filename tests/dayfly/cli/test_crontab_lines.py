@@ -37,6 +37,7 @@ def test_a_repeated_option_of_the_schedule_is_warned_of(node, command):
     assert row.check.cron == "30 17 * * *"
 
 
+@pytest.mark.heavy
 def test_cron_tz_is_warned_of_until_tz_is_given(node):
     expect = ("expect", "z/t", "--cron", "30 4 * * *", "--node", node.url)
     done = dayfly(*expect, "--", "true", TZ="UTC", CRON_TZ="Asia/Bangkok")

@@ -64,6 +64,7 @@ def level(result: Result) -> dict[str, set[str]]:
 # --- real nodes -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 def test_two_nodes_that_are_well_are_found_well() -> None:
     """For healthy nodes, every check of `dayfly doctor` is good, and the exit code is 0."""
     with cluster() as c:
@@ -85,6 +86,7 @@ def test_two_nodes_that_are_well_are_found_well() -> None:
         assert "good     multicast  multicast works on 127.0.0.1" in shown
 
 
+@pytest.mark.heavy
 def test_multicast_is_tested_where_the_node_uses_it() -> None:
     """Doctor needs no `--lan` to test all network interfaces of a node that was started with it."""
     with cluster("--lan") as c:
@@ -160,6 +162,7 @@ def test_a_node_that_its_cluster_refuses_gets_the_reason_and_a_fix(tmp_path: Pat
         ]
 
 
+@pytest.mark.heavy
 def test_a_join_that_nobody_answers_is_bad_for_a_node_that_is_alone() -> None:
     """Doctor reports the address to join as bad, because it does not answer either.
 

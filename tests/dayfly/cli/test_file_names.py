@@ -36,6 +36,7 @@ def run(node, tmp_path):
     return run
 
 
+@pytest.mark.heavy
 def test_an_empty_pipe_takes_no_id(node, run, tmp_path):
     before = node.records
     for arguments in (["--name", "db.sql"], [], ["/dev/stdin"], ["/dev/null"]):
@@ -48,6 +49,7 @@ def test_an_empty_pipe_takes_no_id(node, run, tmp_path):
     assert run("send", "blank").lines[0]["size"] == 0
 
 
+@pytest.mark.heavy
 def test_the_number_of_a_pipe_is_no_name(node, tmp_path):
     need("bash")
     script = '"$@" send <(echo one) && echo two | "$@" send <(echo three) /dev/stdin <(false)'
@@ -78,6 +80,7 @@ def test_a_command_that_stops_names_what_is_left(run, tmp_path):
     assert "stopped at a; not sent: b, c" in sent.err
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("name", "typed"),
     [
@@ -95,6 +98,7 @@ def test_a_file_is_found_as_it_looks_and_keeps_its_name(run, tmp_path, name, typ
     assert os.listdir(tmp_path / "saved") == [name]
 
 
+@pytest.mark.heavy
 def test_a_file_with_a_leading_dot_is_found(node, run, tmp_path):
     (tmp_path / ".env").write_text("A=1")
     assert run("send", ".env").lines[0]["id"] == "env"
@@ -157,6 +161,7 @@ def test_a_file_that_changes_during_the_upload(node):
     assert (refused.value.code, node.ask("GET", "/v1/files/db.img").status) == ("bad-digest", 404)
 
 
+@pytest.mark.heavy
 def test_a_file_that_can_never_fit_has_the_code_no_room(node):
     with pytest.raises(NodeRefused, match="--files-max") as refused:
         Client(node.url).send(io.BytesIO(bytes(21 * MIB)))

@@ -47,6 +47,7 @@ def test_a_pipe_goes_to_all_nodes_and_comes_back(node: NodeProcess, tmp_path: Pa
     assert (tmp_path / "a b.txt").read_text() == "hello"
 
 
+@pytest.mark.heavy
 def test_a_node_without_room_is_named(node: NodeProcess, tmp_path: Path) -> None:
     """The exit code is 4, and the next file is sent all the same."""
     (tmp_path / "large").write_bytes(noise(5 * MIB))
@@ -137,6 +138,7 @@ def test_the_commands_are_killed_at_ten_random_moments(tmp_path: Path) -> None:
     assert (os.listdir(tmp_path / "dayfly" / "uploads"), [*tmp_path.glob("*.part")]) == ([], [])
 
 
+@pytest.mark.heavy
 def test_a_user_without_a_home_folder_can_send(tmp_path: Path, node: NodeProcess) -> None:
     """A user id without a passwd entry is common in containers."""
     program = "import pwd, runpy; pwd.getpwuid = {}.__getitem__; runpy.run_module('node', None, '__main__')"

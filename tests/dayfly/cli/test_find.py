@@ -61,6 +61,7 @@ def test_list_shows_the_newest_records_in_their_order(node: NodeProcess) -> None
     assert ids("--last", "99") == [f"last/{i}" for i in range(6)]
 
 
+@pytest.mark.heavy
 def test_list_on_a_terminal_shows_what_fits(node: NodeProcess) -> None:
     """Otherwise the newest records would be below thousands of old ones. A hint tells how to see the
     others."""

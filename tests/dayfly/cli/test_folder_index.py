@@ -107,6 +107,7 @@ def test_modes_times_and_empty_folders_come_also_for_a_part_or_a_parent(sender):
     assert sender.get("up/tree/refs/tags/") == ({}, set())
 
 
+@pytest.mark.heavy
 def test_what_an_origin_has_dropped_stays_away_and_the_files_of_others_come(sender, node):
     sender.send("moved/", {"draft/a": b"a", "x/a": b"1", "both": b"b", "edited": b"1", "back": b"1"})
     sender.send("moved/", {"both": b"b", "phone": b"p"}, origin="phone")
@@ -120,6 +121,7 @@ def test_what_an_origin_has_dropped_stays_away_and_the_files_of_others_come(send
     assert not [record for record in node.get("/v1/records")["records"] if record["id"].startswith(".")]
 
 
+@pytest.mark.heavy
 def test_a_dropped_file_returns_however_its_bytes_are_uploaded_again(sender, node):
     def batch(name, data, held):
         line = {"id": name, "size": len(data), "sha256": sha256(data).hexdigest(), "held": held}
@@ -160,6 +162,7 @@ def test_what_is_missing_or_was_left_out_is_named(sender):
     assert sender.get("part/") == ({"a": b"a"}, {"part/gone", "part/log"})
 
 
+@pytest.mark.heavy
 def test_small_files_come_in_one_request(sender, monkeypatch):
     files = {f"{number}": b"%d" % number for number in range(8)}
     sender.send("many/", files)
@@ -170,6 +173,7 @@ def test_small_files_come_in_one_request(sender, monkeypatch):
         assert len([path for path in paths if not path.startswith("/v1/folders/")]) == 1
 
 
+@pytest.mark.heavy
 def test_an_unfinished_send_leaves_the_last_whole_folder(sender):
     sender.send("cut/", {}, coming=["a", "b"])
     sender.upload("cut/a", b"1")
@@ -217,6 +221,7 @@ def test_links_in_the_target_lead_nowhere(sender, tmp_path):
     assert described(root)[0] == 0o700
 
 
+@pytest.mark.heavy
 def test_the_node_and_the_command_refuse_a_hostile_index(node):
     """`get` checks the node's answer by the node's own rules, so a lying member gains nothing."""
     for fields in HOSTILE:
@@ -245,6 +250,7 @@ async def test_a_token_reaches_only_its_own_part_of_an_index():
             assert (await endpoints.ask(f"{method} /v1/folders/in/", token, b'{"origin":"o"}')).status == 403
 
 
+@pytest.mark.heavy
 async def test_a_token_that_only_posts_can_hide_a_file_until_another_origin_lists_it():
     """This is a known limit: origins are not tied to tokens. The file stays readable by its name."""
     file = ENTRY | {"id": "in/a", "sha256": sha256(b"x").hexdigest()}
@@ -273,6 +279,7 @@ def test_an_index_makes_no_private_file_public(sender, tmp_path):
     assert described(tmp_path / "key") == (0o600, IN_2017_MS)
 
 
+@pytest.mark.heavy
 def test_the_parser_accepts_only_safe_indexes_whatever_the_bytes():
     random, accepted = Random(47), 0
     good = msgspec.json.encode({"origin": "o", "files": [ENTRY], "folders": [{"path": "d/e", "mode": 448}]})

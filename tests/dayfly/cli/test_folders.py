@@ -80,6 +80,7 @@ def test_the_walk_names_all_that_cannot_travel(tmp_path):
     assert {"", "empty"} < {folder.path for folder in tree.folders}
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("data", [b"other", b"first, and more", b"", None])
 def test_a_file_that_changes_after_it_was_hashed_is_not_published(nodes, tmp_path, data):
     root, client = write(tmp_path / tmp_path.name, {"log": b"first", "ok": b"ok"}), Client(nodes[0].url)
@@ -93,6 +94,7 @@ def test_a_file_that_changes_after_it_was_hashed_is_not_published(nodes, tmp_pat
     assert [file.name for file in client.files(prefix=f"{root.name}/")] == ["ok"]
 
 
+@pytest.mark.heavy
 def test_a_file_past_half_of_its_life_is_renewed(nodes, tmp_path, monkeypatch):
     root, client = write(tmp_path / "aging", {"small": b"s", "large": noise(MIB + 1)}), Client(nodes[0].url)
 
@@ -107,6 +109,7 @@ def test_a_file_past_half_of_its_life_is_renewed(nodes, tmp_path, monkeypatch):
     assert len(first) == 2
 
 
+@pytest.mark.heavy
 def test_an_unchanged_folder_costs_no_request_for_each_file(nodes, tmp_path, monkeypatch):
     root = write(tmp_path / "quiet", {str(number): b"quiet %d" % number for number in range(3)})
     paths, ask = [], FileTransfer.ask
@@ -301,6 +304,7 @@ def bodies(monkeypatch):
     return asked
 
 
+@pytest.mark.heavy
 def test_small_files_travel_together_and_held_bytes_never(nodes, tmp_path, bodies):
     small = {str(number): b"<bytes %d>" % number for number in range(20)}
     large, client = b"<large>" + noise(MIB), Client(nodes[0].url)
@@ -313,6 +317,7 @@ def test_small_files_travel_together_and_held_bytes_never(nodes, tmp_path, bodie
     assert sum(body.count(b"<large>") for _, body in bodies) == 1
 
 
+@pytest.mark.heavy
 def test_the_index_has_what_is_stored_and_names_the_rest(nodes, tmp_path, bodies):
     root, client = write(tmp_path / "true", {"key": b"k", "run": b"r", "log": b"l"}), Client(nodes[0].url)
     (root / "empty").mkdir()

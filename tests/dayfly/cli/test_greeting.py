@@ -39,6 +39,7 @@ def test_it_says_how_to_add_a_node(flags: list[tuple[str, str]], dashboard: str,
     assert max(map(len, lines)) <= 80
 
 
+@pytest.mark.heavy
 def test_a_terminal_shows_it_in_place_of_a_log_line() -> None:
     """A person sees a few lines. Programs still get the log line `node up`."""
     port = free_port()

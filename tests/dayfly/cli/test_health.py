@@ -26,6 +26,7 @@ def test_health_reads_the_settings_of_the_node(tmp_path: Path) -> None:
         assert told(dayfly("health", "--ready", "--config", config)) == (0, "ready\n", "")
 
 
+@pytest.mark.heavy
 def test_health_works_with_https(tmp_path: Path) -> None:
     """The certificate is not checked, because it is for the name that clients use."""
     certificate, key = make_certificate(tmp_path)

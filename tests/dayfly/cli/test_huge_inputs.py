@@ -29,10 +29,7 @@ def folder(tmp_path_factory):
     return folder
 
 
-def heavy(*row):
-    return pytest.param(*row, marks=pytest.mark.heavy)
-
-
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("command", "limit"),
     [
@@ -45,26 +42,26 @@ def heavy(*row):
         ("watch --state deep.json", "nested too deeply"),
         ("list --node https://NOBODY --ca /dev/zero", "4194304 bytes"),
         (f"{UP} --http-cert /dev/zero", "4194304 bytes"),
-        heavy("post --file /dev/zero", "1048576 bytes"),
-        heavy("post --lines --file 700MB", "1048576 bytes"),
-        heavy("post x --sign 3GB", "262144 bytes"),
-        heavy("retract x --sign /dev/zero", "is not a file"),
-        heavy("up --config /dev/zero", "not a regular file"),
-        heavy("health --config table.toml", "nested too deeply"),
-        heavy("doctor --config 3GB", "262144 bytes"),
-        heavy("watch --state 3GB", "1048576 bytes"),
-        heavy("watch --state /dev/zero", "1048576 bytes"),
-        heavy("watch --post http://NOBODY --secret file:/dev/zero", "1024"),
-        heavy("jobs --token file:3GB", "1024"),
-        heavy("get x --user a:file:/dev/zero", "1024"),
-        heavy("peers --node https://NOBODY --ca 3GB", "4194304 bytes"),
-        heavy("bridge mqtts://NOBODY --topic a --broker-ca /dev/zero", "4194304 bytes"),
-        heavy(f"{UP} --write-token file:/dev/zero", "1024"),
-        heavy(f"{UP} --target file:3GB", "1024"),
-        heavy(f"{UP} --key-file 3GB", "16384 bytes"),
-        heavy(f"{UP} --key-file /dev/zero", "is not a file"),
-        heavy(f"{UP} --validator ed25519 --validator-key-file 3GB", "262144 bytes"),
-        heavy(f"{UP} --http-cert 3GB", "4194304 bytes"),
+        ("post --file /dev/zero", "1048576 bytes"),
+        ("post --lines --file 700MB", "1048576 bytes"),
+        ("post x --sign 3GB", "262144 bytes"),
+        ("retract x --sign /dev/zero", "is not a file"),
+        ("up --config /dev/zero", "not a regular file"),
+        ("health --config table.toml", "nested too deeply"),
+        ("doctor --config 3GB", "262144 bytes"),
+        ("watch --state 3GB", "1048576 bytes"),
+        ("watch --state /dev/zero", "1048576 bytes"),
+        ("watch --post http://NOBODY --secret file:/dev/zero", "1024"),
+        ("jobs --token file:3GB", "1024"),
+        ("get x --user a:file:/dev/zero", "1024"),
+        ("peers --node https://NOBODY --ca 3GB", "4194304 bytes"),
+        ("bridge mqtts://NOBODY --topic a --broker-ca /dev/zero", "4194304 bytes"),
+        (f"{UP} --write-token file:/dev/zero", "1024"),
+        (f"{UP} --target file:3GB", "1024"),
+        (f"{UP} --key-file 3GB", "16384 bytes"),
+        (f"{UP} --key-file /dev/zero", "is not a file"),
+        (f"{UP} --validator ed25519 --validator-key-file 3GB", "262144 bytes"),
+        (f"{UP} --http-cert 3GB", "4194304 bytes"),
     ],
 )
 def test_one_sentence_names_the_limit(folder, command, limit):

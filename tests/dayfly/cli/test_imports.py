@@ -88,6 +88,7 @@ def test_a_health_check_loads_next_to_nothing() -> None:
     assert not packages & {"dataclasses", "hashlib", "inspect"}
 
 
+@pytest.mark.heavy
 def test_a_node_loads_no_client_command_and_no_optional_package() -> None:
     # Standard input has already ended, so the node stops after its start.
     packages = loaded("up", *ANYWHERE, "--parent-pipe", "0")

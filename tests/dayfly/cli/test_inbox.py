@@ -71,6 +71,7 @@ def test_it_saves_files_and_respects_the_user_across_a_kill(node, inbox, tmp_pat
         running.has("life/deleted", b"1")
 
 
+@pytest.mark.heavy
 def test_a_deleted_file_comes_back_after_a_retraction_and_not_with_a_renewal(node, inbox, tmp_path):
     box, client = tmp_path / "box", Client(node.url)
     for name in ("retracted", "renewed"):
@@ -87,6 +88,7 @@ def test_a_deleted_file_comes_back_after_a_retraction_and_not_with_a_renewal(nod
     assert os.listdir(box / "back") == ["retracted"]
 
 
+@pytest.mark.heavy
 def test_a_folder_keeps_its_names_times_and_private_modes(node, inbox, tmp_path):
     source, box = tmp_path / "Cafe\u0301", tmp_path / "box"
     long = "папка номер один/" * 12 + "отчёт.txt"
@@ -106,6 +108,7 @@ def test_a_folder_keeps_its_names_times_and_private_modes(node, inbox, tmp_path)
         assert (status.st_mode & 0o777, status.st_mtime) == (0o640 if ".sh" in path else 0o600, 1_500_000_000)
 
 
+@pytest.mark.heavy
 def test_generated_ids_get_the_name_of_the_file(node, inbox, tmp_path):
     with inbox(node, tmp_path / "box") as running:
         for data, path in (
@@ -172,6 +175,7 @@ def test_a_full_disk_is_reported_and_outwaited(node, inbox, tmp_path):
             running.has("full/sub/big", big)
 
 
+@pytest.mark.heavy
 def test_files_without_a_source_hold_up_no_other(node, inbox, tmp_path):
     for number in range(20):
         manifest = Manifest("x", 5, "text/plain", f"{number:064x}").text()
@@ -185,6 +189,7 @@ def test_files_without_a_source_hold_up_no_other(node, inbox, tmp_path):
     assert sorted(path.name for path in tmp_path.glob("box/lost/[!.]*")) == ["here", "large"]
 
 
+@pytest.mark.heavy
 def test_it_goes_on_after_kills_in_a_download_with_a_limited_token(inbox, tmp_path):
     box, big = tmp_path / "box", random.Random(2).randbytes(1 << 20) * 96
     key = str(tmp_path / "cluster.key")

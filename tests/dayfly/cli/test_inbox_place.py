@@ -132,6 +132,7 @@ def test_a_path_begins_with_what_the_id_has_before_its_generated_part(node):
         assert version_in(Client(node.url).get(id)).wanted == path
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("id", ["web02" + "a" * 24, "web100" + "a" * 24, "web2024" + "a" * 23])
 def test_digits_of_a_prefix_are_not_taken_for_a_generated_id(node, id):
     assert node.ask("PUT", f"/v1/files/{id}?name=web03.tar", b"1").status == 201

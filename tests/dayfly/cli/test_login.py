@@ -52,6 +52,7 @@ def test_commands_reach_the_closed_node_and_flags_win(tmp_path, monkeypatch):
         assert run("list", "--node", f"{port},{node.port}").exit_code == 0
 
 
+@pytest.mark.heavy
 def test_a_command_that_stalls_in_the_handshake_still_uses_the_token(tmp_path, monkeypatch):
     wrap = ssl.SSLContext.wrap_socket
 
@@ -80,6 +81,7 @@ def test_another_program_on_the_port_gets_no_token(tmp_path):
     assert "the-secret" not in "".join(seen)
 
 
+@pytest.mark.heavy
 def test_an_empty_credential_never_gets_the_administrators_token(monkeypatch):
     with lone_node("--private") as node:
         assert run("list", "--node", node.url).exit_code == 0
@@ -91,6 +93,7 @@ def test_an_empty_credential_never_gets_the_administrators_token(monkeypatch):
         assert run("post", "a", "--node", node.url, "--token", "").exit_code == 0
 
 
+@pytest.mark.heavy
 def test_a_watch_survives_a_restart_with_a_new_token(tmp_path):
     with lone_node("--private") as node, (out := tmp_path / "out").open("w") as file:
         command = [*COMMAND, "watch", "--since", "all", "--node", node.url]
@@ -109,6 +112,7 @@ def test_a_watch_survives_a_restart_with_a_new_token(tmp_path):
                 watch.kill()
 
 
+@pytest.mark.heavy
 def test_a_restarting_node_is_not_asked_without_its_token():
     with lone_node("--private") as node:
         address = KnownAddress(node.url)
@@ -143,6 +147,7 @@ def test_a_token_that_may_only_post_logs_in(tmp_path, monkeypatch):
         assert json.loads(plain.stdout)["id"].startswith("backups/")
 
 
+@pytest.mark.heavy
 def test_login_checks_remembers_and_pins(tmp_path, monkeypatch):
     """The pinned certificate keeps another server from posing as the node."""
     flags = ("--private", "--write-token", "right", "--http-cert", certificate(tmp_path))

@@ -153,6 +153,7 @@ def test_a_bad_setting_in_the_environment_names_the_variable() -> None:
 # --- print-config ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 def test_print_config_shows_no_secret_and_stays_a_file(tmp_path: Path) -> None:
     """`--print-config` shows where a secret comes from but not the secret."""
     flags = ("--write-token", "hunter2", "--auth-user", "ann", "--read-token", "file:/dev/null")

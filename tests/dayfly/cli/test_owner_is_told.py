@@ -56,6 +56,7 @@ def vouches_for(name):
     return verifies(name, "leaf.crt")
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("hosts", "own"),
     [

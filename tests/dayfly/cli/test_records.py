@@ -198,6 +198,7 @@ def test_hostile_texts_cannot_give_orders_to_a_terminal(node: NodeProcess) -> No
     assert {json.loads(line)["raw"] for line in lines} == set(HOSTILE_TEXTS)
 
 
+@pytest.mark.heavy
 def test_list_into_a_pipe_that_closes_early_is_no_error(node: NodeProcess) -> None:
     """`dayfly list | head -1` prints no error."""
     node.post_batch(["x" * 1000] * 500, "pipe/")
@@ -276,6 +277,7 @@ def test_an_incomplete_or_foreign_answer_ends_with_3(command: tuple[str, ...], a
     assert [c for c in result.err if not c.isprintable() and c != "\n"] == []
 
 
+@pytest.mark.heavy
 def test_a_command_that_is_interrupted_ends_with_130() -> None:
     """After Ctrl-C, a command prints nothing and exits with code 130, as shells expect."""
     with socket.create_server(("127.0.0.1", 0)) as server:

@@ -20,6 +20,7 @@ def ids(client, prefix):
     return [record.id for record in client.list(prefix=prefix)]
 
 
+@pytest.mark.heavy
 def test_a_folder_goes_with_all_versions_and_needs_its_slash(client, retract):
     for name, data in (("p/a", b"1"), ("p/a", b"2"), ("p/sub/b", b"1"), ("p2/c", b"1")):
         send(client, name, data)
@@ -40,6 +41,7 @@ def test_an_alarm_below_a_folder_stays_and_is_named(client, retract):
     assert [row.name for row in client.series(prefix="backups/", waiting=True)] == ["backups/nightly"]
 
 
+@pytest.mark.heavy
 def test_the_checks_below_a_prefix_end_on_request_and_a_message_for_later_stays(client, retract):
     for name in ("old/a", "old/sub/b", "older/c"):
         client.expect(name, "1h")

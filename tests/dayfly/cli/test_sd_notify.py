@@ -10,6 +10,7 @@ from tests.api.nodes import lone_node
 from tests.processes import START_TIMEOUT_S
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("abstract", [False, True])
 def test_the_service_manager_learns_what_the_node_does(
     abstract: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

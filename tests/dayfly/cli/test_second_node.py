@@ -41,6 +41,7 @@ def first_refuses(nodes, status, code, detail):
         yield
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     "command",
     [
@@ -63,6 +64,7 @@ def test_the_trio_client_passes_a_full_node(nodes):
     assert Client(nodes[1]).get(trio.run(TrioClient(*nodes).post, "x").id).raw == "x"
 
 
+@pytest.mark.heavy
 def test_a_post_without_an_id_goes_on_only_if_nothing_was_stored(nodes):
     passed = set()
     for code, (status, _) in PROBLEMS.items():

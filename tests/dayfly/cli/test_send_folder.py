@@ -44,6 +44,7 @@ def test_two_stars_between_slashes_also_match_no_folder(tmp_path, pattern, left_
     assert sorted(set(paths) - set(walk(tmp_path, "", [pattern]).files)) == left_out
 
 
+@pytest.mark.heavy
 def test_a_pattern_that_begins_with_the_folder_and_matches_nothing_gets_a_warning(tmp_path):
     write(tmp_path / "ex", {"keep/a": b"a", "ex/inner": b"i"})
     patterns = ["ex/keep", "./ex/keep/", f"{tmp_path}/ex/keep/a", "ex/inner", "*.tmp"]

@@ -27,6 +27,7 @@ ODD = "Zoë 100%h $HOME ${x}"
 SERVICE = Service("dayfly", "Dayfly node", ("up", "--config", f'/{ODD}/"a\\'), sys.executable, "dayfly", {})
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("folder", ["plain", "Zoë 100%h", ODD, "O'Brien"])
 def test_systemd_accepts_the_unit(tmp_path, folder):
     (python := tmp_path / folder / "python").parent.mkdir()
@@ -120,6 +121,7 @@ def user(tmp_path, request):
     user.service("remove")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("state", "said", "warned"),
     [
@@ -235,6 +237,7 @@ def test_a_unit_that_the_user_wrote_is_left_alone(tmp_path):
     assert user.written.read_text() == "[Service]\n"
 
 
+@pytest.mark.heavy
 def test_the_log_file_is_bounded(tmp_path):
     program = """
 import pathlib, sys
@@ -270,6 +273,7 @@ def test_stop_start_and_restart_keep_the_installation(user):
     assert user.written.read_text() == written
 
 
+@pytest.mark.heavy
 def test_a_service_gets_the_proxy_and_the_authorities_but_no_password(tmp_path):
     variables = {
         "https_proxy": "proxy.test:3128",

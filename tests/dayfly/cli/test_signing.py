@@ -136,6 +136,7 @@ def test_a_publisher_signs_titles_and_takes_its_own_texts_back(signed_only: Node
     assert (taken.code, taken.lines[0]["held"]) == (0, True)
 
 
+@pytest.mark.heavy
 def test_nodes_with_one_secret_sign_for_clients_and_others_do_not_link(keys: Path) -> None:
     """The node signs records that clients send unsigned.
 

@@ -54,6 +54,7 @@ def test_a_split_time_keeps_its_meaning(run, client):
     assert client.get(receipt["id"]).raw == "minutes hi"
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     "line",
     [
@@ -79,6 +80,7 @@ def test_a_right_line_gets_no_warning(run, line):
     assert "warning" not in done.err
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("redirection", ["2>&-", "2>/dev/full"])
 def test_a_warning_that_cannot_be_written_stops_nothing(node, redirection):
     line = shlex.join([*COMMAND, "post", "--node", node.url, "--ttl", "12", "hours"])
@@ -86,6 +88,7 @@ def test_a_warning_that_cannot_be_written_stops_nothing(node, redirection):
     assert done.returncode == 0
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("line", "typed", "meant"),
     [
@@ -124,6 +127,7 @@ def test_a_command_that_finds_no_own_node_explains_the_demo(tmp_path):
     assert "has no tokens and no destinations" in done.err
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("line", "cause"),
     [

@@ -115,6 +115,7 @@ def test_a_command_gets_raw_and_the_fields_and_no_shell(node: NodeProcess, tmp_p
     }
 
 
+@pytest.mark.heavy
 def test_ctrl_c_at_a_terminal_lets_a_running_command_end(node: NodeProcess, tmp_path: Path) -> None:
     """After Ctrl-C, `dayfly watch` lets a running command finish, and its record counts as done."""
     begun, go_on, state = tmp_path / "begun", tmp_path / "go", tmp_path / "state"
@@ -134,6 +135,7 @@ def test_ctrl_c_at_a_terminal_lets_a_running_command_end(node: NodeProcess, tmp_
         assert "tty/2" in it.out.read_text()
 
 
+@pytest.mark.heavy
 def test_a_command_that_fails_is_run_again_and_then_skipped(node: NodeProcess, tmp_path: Path) -> None:
     """If a command fails, `dayfly watch` runs it again and later skips the record.
 
@@ -244,6 +246,7 @@ async def test_a_stop_waits_for_running_commands(tmp_path: Path) -> None:
     assert not (tmp_path / "never").exists()
 
 
+@pytest.mark.heavy
 def test_a_resumed_watch_delivers_nothing_from_before_its_start(tmp_path: Path) -> None:
     state = tmp_path / "state"
     with lone_node("--data-dir", str(tmp_path / "data")) as node:

@@ -2,12 +2,15 @@
 
 import json
 
+import pytest
+
 from node.client.progress import SAVED_MAX
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.watchers import watching
 from tests.processes import wait_until
 
 
+@pytest.mark.heavy
 def test_nothing_comes_again_after_the_node_has_restarted(tmp_path):
     state, count = tmp_path / "state", SAVED_MAX + 500
 

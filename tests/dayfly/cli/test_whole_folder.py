@@ -75,6 +75,7 @@ def test_a_send_that_is_held_up_announces_itself_again(node, tmp_path, announcem
     assert announcements == [["a"], ["a"]]
 
 
+@pytest.mark.heavy
 def test_a_send_announces_itself_again_within_the_ttl_of_the_cluster(tmp_path, announcements):
     # The copy is uploaded after the first file has been stored.
     folder = write(tmp_path / "slow", {"a": b"same", "copy": b"same"})
@@ -117,6 +118,7 @@ def test_get_warns_if_an_empty_send_hides_files(node, tmp_path, capsys):
     assert "warning" not in capsys.readouterr().err
 
 
+@pytest.mark.heavy
 def test_a_read_only_folder_can_be_got_again(node, tmp_path):
     source, copy = write(tmp_path / "ro", {"a": b"1"}), tmp_path / "copy"
     source.chmod(0o555)

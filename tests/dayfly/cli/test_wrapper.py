@@ -35,6 +35,7 @@ def assert_runs(run, words, reason, **environment):
         assert reason in done.err
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
@@ -58,6 +59,7 @@ def test_the_job_runs_although_others_may_read_the_logins(tmp_path, node):
     assert_runs(dayfly, ["odd/login", "--within", "1h"], "logins.json", XDG_STATE_HOME=str(tmp_path))
 
 
+@pytest.mark.heavy
 def test_the_job_runs_although_the_certificates_are_unreadable(tmp_path, node):
     (tmp_path / "ca.pem").touch(0)
     unprivileged = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if os.getuid() == 0 else []
@@ -77,6 +79,7 @@ def test_an_unknown_option_and_a_definition_run_nothing(run, tmp_path, words, co
     assert not (tmp_path / "made").exists()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("locale", [{}, {"LC_CTYPE": "POSIX"}, {"LC_CTYPE": "C.UTF-8"}])
 def test_the_job_gets_the_callers_environment(node, tmp_path, locale):
     caller = {"env": {"PATH": "/usr/bin:/bin", "HOME": str(tmp_path), **locale}, "umask": 0o077}
@@ -143,6 +146,7 @@ def test_the_wrapper_does_not_wait_for_the_answer_to_its_start(tmp_path):
             assert job.wait(30) == 1
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("text", "fix"),
     [

@@ -49,6 +49,7 @@ def run(*arguments: str, **environment: str) -> "subprocess.CompletedProcess[str
     return subprocess.run(command, env=env, capture_output=True, text=True, timeout=60)
 
 
+@pytest.mark.heavy
 def test_three_nodes_find_each_other_and_a_record_reaches_the_last() -> None:
     """The third node lists what was posted to the first."""
     with running_demo() as demo:
@@ -212,6 +213,7 @@ def test_lines_for_people_tell_what_to_try_and_how_to_bring_a_node_back() -> Non
     assert all(line[:8] in ("demo  | ", "amber | ") for line in lines)
 
 
+@pytest.mark.heavy
 def test_a_node_that_does_not_start_ends_the_demo_with_its_last_words(tmp_path: Path) -> None:
     """If a node fails to start, the demo prints the end of its log and stops the other nodes."""
     broken = (
@@ -252,6 +254,7 @@ def test_a_bad_value_is_refused_by_name(arguments: list[str], named: str) -> Non
     assert ended.stdout == ""
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", ["DAYFLY_READ_TOKEN", "DAYFLY_HTTP_CERT"])
 def test_a_demo_whose_nodes_could_not_be_asked_is_refused(name: str) -> None:
     """The demo sends its nodes requests without a token and over plain HTTP, so it refuses these settings."""

@@ -118,6 +118,7 @@ def test_a_kill_right_after_the_start_shows_both_notices(environment: dict[str, 
         wait_shown(terminal, r"(?s)nodes/birch: birch is down.*nodes/birch: birch is back after \d+")
 
 
+@pytest.mark.heavy
 def test_no_color_means_no_colour(environment: dict[str, str]) -> None:
     """The table has colours unless NO_COLOR is set."""
     colour = re.compile(r"\x1b\[(?:\d+;)*(?:3[0-7]|9[0-7]|38;)")

@@ -80,6 +80,7 @@ def test_records_of_a_peer_are_judged_but_the_peer_is_not_blamed():
     assert set(replica.records()) == set(good)
 
 
+@pytest.mark.heavy
 def test_alerts_and_retractions_pass_and_reach_a_later_node(node):
     client = Client(node.url)
     client.expect("jobs/late", "10s", "it is late")
@@ -94,6 +95,7 @@ def test_alerts_and_retractions_pass_and_reach_a_later_node(node):
             Client(later.url).post("{}", id="gone")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 def test_a_node_with_other_validators_cannot_join(node, host):
     other = run_node(join=node.peer.replace("127.0.0.1", host), join_timeout=5)
@@ -101,6 +103,7 @@ def test_a_node_with_other_validators_cannot_join(node, host):
         pass
 
 
+@pytest.mark.heavy
 def test_records_from_before_the_validator_stay_and_do_not_spread(tmp_path):
     with run_node(data_dir=tmp_path) as node:
         Client(node.url).post("no")

@@ -52,6 +52,7 @@ def _no_node_is_left():
     assert "dayfly node" not in [thread.name for thread in threading.enumerate()]
 
 
+@pytest.mark.heavy
 def test_the_process_and_the_files_of_the_user_are_left_alone(tmp_path):
     (tmp_path / "dayfly.toml").write_text("junk")
     env = {"PYTHONPATH": str(ROOT), "HOME": str(tmp_path), "TMPDIR": str(tmp_path), "DAYFLY_TTL": "junk"}
@@ -69,6 +70,7 @@ def test_only_a_node_that_joins_has_the_records_and_it_has_them_at_once():
         assert Client(stranger.url).get("a") is None
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("run", [trio.run, lambda main: asyncio.run(main())], ids=["trio", "asyncio"])
 def test_both_kinds_of_block_work_in_an_event_loop(run):
     async def main():
@@ -87,6 +89,7 @@ async def test_a_cancelled_start_stops_the_node():
     assert scope.cancelled_caught
 
 
+@pytest.mark.heavy
 def test_a_data_directory_serves_one_node_after_the_other(tmp_path):
     with run_node(data_dir=tmp_path, ttl=timedelta(hours=1)) as node:
         Client(node.url).post("hello", id="a")
@@ -117,6 +120,7 @@ def test_a_bad_setting_raises_with_the_reason(settings, error, words):
         pass
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("setting", ["http", "peer", "redis"])
 def test_a_port_that_is_taken_raises(setting):
     with (
@@ -139,6 +143,7 @@ def test_a_timedelta_counts_with_its_days():
     assert receipt.expires_at - receipt.time_stamp == 36 * 3_600_000
 
 
+@pytest.mark.heavy
 def test_a_forked_child_leaves_the_block_and_the_node_goes_on():
     program = """if True:
         import os, signal, sys, dayfly

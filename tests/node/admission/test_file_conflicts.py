@@ -136,6 +136,7 @@ def wait_for_both(node, name):
     wait_until(lambda: download(node, f"/v1/files/{name}?exact=1") == EARLIER, "the earlier file stays")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("on_disk", [False, True], ids=["memory", "disk, killed, 0.2.0"])
 def test_nodes_that_meet_serve_both_files(tmp_path, on_disk):
     peers = [f"127.0.0.1:{free_port()}" for _ in "ab"]

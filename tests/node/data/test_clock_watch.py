@@ -22,6 +22,7 @@ def was_refused(node):
     return any(peer.code in ("clock", "certificate") for peer in node.cluster.status().peers)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("keyed", [False, True])
 @pytest.mark.parametrize("offset_ms", [-YEARS_MS, -HOUR_MS, YEARS_MS])
 async def test_of_two_nodes_the_one_that_joins_with_a_wrong_clock_refuses_until_it_is_set(
@@ -67,6 +68,7 @@ async def test_of_two_nodes_that_join_each_other_the_newcomer_refuses(tmp_path):
         assert (accepts(right), accepts(wrong)) == (True, False)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("offset_ms", [-2 * HOUR_MS, YEARS_MS])
 async def test_of_two_linked_nodes_the_one_whose_clock_jumps_refuses_at_once(tmp_path, offset_ms):
     async with nodes(tmp_path) as start:
@@ -99,6 +101,7 @@ async def test_a_seed_that_starts_after_its_wrong_joiner_is_no_newcomer(tmp_path
         assert (accepts(seed), accepts(wrong)) == (True, False)
 
 
+@pytest.mark.heavy
 async def test_of_two_nodes_that_meet_by_multicast_the_newcomer_refuses(tmp_path):
     group = f"239.255.77.78:{free_port(socket.SOCK_DGRAM)}"
     async with nodes(tmp_path) as start:
@@ -224,6 +227,7 @@ async def test_a_peer_that_is_behind_too_does_not_cost_the_loaded_records(tmp_pa
         assert node.get("kept") == record
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("origin", ["loaded", "relayed"])
 async def test_only_own_posts_are_dropped_after_one_ttl(tmp_path, autojump_clock, origin):
     store, record = loaded(Clock(0))
@@ -236,6 +240,7 @@ async def test_only_own_posts_are_dropped_after_one_ttl(tmp_path, autojump_clock
         assert (node.get("kept"), node.get("own")) == (record, None)
 
 
+@pytest.mark.heavy
 async def test_no_post_is_dropped_while_a_member_disputes_the_clock(tmp_path, autojump_clock):
     async with nodes(tmp_path) as start:
         node = await start()

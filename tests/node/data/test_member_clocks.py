@@ -59,6 +59,7 @@ async def until_disputed(*nodes):
     await until(lambda: all(any(each.ahead_ms for each in disputes(node)) for node in nodes))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("nas_ms", "pi_ms", "keyed", "winner"),
     [
@@ -108,6 +109,7 @@ async def test_a_second_restart_does_not_make_a_clock_credible_that_is_years_ahe
         assert not accepts(nas)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("memory", ["64MiB", "0"])
 @pytest.mark.parametrize("stamped_ahead_ms", [0, HOUR_MS])
 async def test_records_that_only_the_journal_has_return_when_the_clock_is_set_back(

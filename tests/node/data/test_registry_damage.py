@@ -58,6 +58,7 @@ def damages(data):
             yield data[:at] + bytes([other]) + data[at + 1 :]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", FILES)
 def test_any_damage_is_reported_and_costs_only_the_damaged_entries(name, files, tmp_path):
     header, *lines = files[name].splitlines(keepends=True)

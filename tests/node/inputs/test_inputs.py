@@ -32,6 +32,7 @@ def test_a_declared_unicode_encoding_is_obeyed(text, encoding):
     assert decode(text.encode(encoding), encoding.upper()) == text
 
 
+@pytest.mark.heavy
 @MANY
 @given(TEXTS, st.sampled_from(["", "us-ascii", "ISO-8859-1", "windows-1251", "no-such-charset"]))
 def test_utf8_stays_under_a_wrong_charset(text, charset):

@@ -40,6 +40,7 @@ PIPE_BYTES = 4096
 """The smallest buffer that Linux allows for a pipe."""
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("log_format", ["text", "json"])
 def test_a_terminal_does_not_obey_what_a_peer_wrote(log_format: str) -> None:
     """An escape sequence in a peer's name is shown as text in the log."""
@@ -63,6 +64,7 @@ print("done", flush=True)
 """
 
 
+@pytest.mark.heavy
 def test_a_terminal_gets_long_lines_wrapped_between_words() -> None:
     command = [sys.executable, "-c", PATIENT + LOG_LONG, "auto"]
     with in_terminal(command, ENVIRONMENT | {"NO_COLOR": ""}) as terminal:
@@ -115,6 +117,7 @@ def test_a_node_works_and_stops_normally_when_its_log_cannot_be_written(trouble:
         node.kill()
 
 
+@pytest.mark.heavy
 def test_all_lines_are_written_in_order_when_logging_ends() -> None:
     """Text that the command prints at its end, such as an error, comes after all log lines."""
     command = [sys.executable, "-c", PATIENT + LOG_MANY, "500"]
@@ -124,6 +127,7 @@ def test_all_lines_are_written_in_order_when_logging_ends() -> None:
     assert end == "the end"
 
 
+@pytest.mark.heavy
 def test_a_process_can_end_although_nobody_reads_its_log(tmp_path: Path) -> None:
     """At its end, a process waits one second for its last log lines to be written, then ends anyway."""
     pipe = full_pipe(tmp_path / "pipe")
@@ -167,6 +171,7 @@ def test_lines_are_dropped_and_counted_when_too_many_wait() -> None:
     assert output.dropped_total == 1
 
 
+@pytest.mark.heavy
 def test_a_start_that_is_refused_on_a_full_disk_still_ends_with_1(tmp_path: Path) -> None:
     """If a node cannot start and cannot write its log, its exit code still reports the error."""
     with mounted(tmp_path, "size=16k") as directory, Path("/dev/full").open("wb") as stderr:

@@ -64,6 +64,7 @@ def test_the_memory_of_the_machine_is_the_kernels_total():
     assert physical_memory_bytes() >= total_kib * 1024
 
 
+@pytest.mark.heavy
 def test_a_node_warns_before_it_loads_its_journal_and_in_doctor(tmp_path):
     """A node that is killed while it loads never gets to its greeting."""
     need("prlimit")
@@ -80,6 +81,7 @@ def test_a_node_warns_before_it_loads_its_journal_and_in_doctor(tmp_path):
         assert log.index(f"{finding['found']}; {finding['fix']}") < log.index("reading the journal")
 
 
+@pytest.mark.heavy
 def test_a_node_without_a_disk_warns_too():
     need("prlimit")
     with cluster() as nodes:

@@ -255,6 +255,7 @@ def test_a_node_does_not_start_with_a_bad_key_file(tmp_path: Path) -> None:
     assert f"type: chmod 600 {path}" in result.err
 
 
+@pytest.mark.heavy
 def test_a_node_reads_its_keys_again_at_sighup_and_keeps_them_if_the_file_is_bad(tmp_path: Path) -> None:
     """After a mistake in the key file, the node keeps its current keys. SIGTERM still stops it."""
     path, log = key_file(tmp_path, ONE.line), tmp_path / "log"
@@ -295,6 +296,7 @@ def test_a_node_reads_its_keys_again_at_sighup_and_keeps_them_if_the_file_is_bad
     assert ONE.line[8:40] not in log.read_text()
 
 
+@pytest.mark.heavy
 def test_a_node_with_a_key_file_stops_when_its_terminal_hangs_up(tmp_path: Path) -> None:
     """A SIGHUP sent by `kill` reloads the keys. A SIGHUP from a closed terminal window stops the node."""
     path, log = key_file(tmp_path, ONE.line), tmp_path / "log"

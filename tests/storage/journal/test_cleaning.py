@@ -36,6 +36,7 @@ def test_expired_rows_are_removed_ten_minutes_after_the_start_and_then_every_min
     assert removed_s == [600, 660, 720, 780]
 
 
+@pytest.mark.heavy_after_first
 def test_expired_records_leave_the_file(tmp_path: Path) -> None:
     """Thousands of records are removed in many small steps, also those from before a restart. All others
     stay.
@@ -77,6 +78,7 @@ def test_text_of_an_expired_record_is_wiped_while_the_node_runs(tmp_path: Path) 
         assert not any(b"secret" in path.read_bytes() for path in files)
 
 
+@pytest.mark.heavy
 def test_the_file_does_not_grow_with_records_that_come_and_go(tmp_path: Path) -> None:
     """Free space in the file is used again. After ten times as many records, the file is not much larger."""
     sizes: list[int] = []
@@ -105,6 +107,7 @@ times = st.integers(-9, 9)
 ids = st.sampled_from("abcdefgh")
 
 
+@pytest.mark.heavy
 @settings(max_examples=40)
 @given(
     before=st.lists(st.tuples(ids, times), max_size=8),
@@ -138,6 +141,7 @@ def test_no_row_of_a_held_record_is_removed(
         assert rows(path) == []
 
 
+@pytest.mark.heavy
 def test_a_damaged_page_of_expired_records_does_not_keep_new_ones_from_the_disk(tmp_path: Path) -> None:
     """The page went bad while the node ran, so its rows cannot be removed. New records are still saved."""
     with closing(open_journal(tmp_path)) as store:

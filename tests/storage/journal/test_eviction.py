@@ -68,6 +68,7 @@ def in_slices(store, now, backwards, floor_ms, **conditions):
     return [(seq, record) for seq, record in found if record.time_stamp >= floor_ms]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(4))
 def test_it_answers_like_the_store_in_memory(seed, monkeypatch):
     monkeypatch.setattr("storage.memory.stubs.SEGMENT_STUBS_MAX", 4)
@@ -282,6 +283,7 @@ def test_unreadable_records_expire_and_leave_the_disk(tmp_path, monkeypatch):
     assert rows(tmp_path) == [make_record(2).key]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_a_start_and_a_repair_hold_only_a_few_records_at_a_time(tmp_path, monkeypatch, is_damaged):
     """The newest record arrived first, so all others are held back for the order of arrival."""

@@ -103,6 +103,7 @@ def test_on_a_full_disk_expired_records_make_space(small_disk: Path) -> None:
         assert held(store) == expected
 
 
+@pytest.mark.heavy
 def test_on_a_full_disk_a_replaced_record_keeps_its_row(small_disk: Path) -> None:
     """A peer's record replaces ours, but cannot be written yet. Until then, our confirmed record must stay in
     the file.
@@ -179,6 +180,7 @@ def test_a_store_survives_while_its_directory_is_gone(tmp_path: Path) -> None:
         assert held(store) == [make_record(n) for n in (1, 2, 3)]
 
 
+@pytest.mark.heavy
 def test_a_store_survives_a_limit_on_file_sizes(tmp_path: Path) -> None:
     """This test runs without the right to mount. A limit on file sizes acts like a full disk."""
     done = subprocess.run(

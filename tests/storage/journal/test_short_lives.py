@@ -50,6 +50,7 @@ def post(store, clocks, count):
     wait_idle(store)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("jump_ms", [0, YEARS_MS])
 def test_short_lives_neither_grow_the_journal_nor_crowd_out_posts(tmp_path, clocks, monkeypatch, jump_ms):
     """For twelve minutes, so through the grace and the first cleaning. The queue is scaled with the load."""

@@ -25,6 +25,7 @@ def read(store, now, backwards, **conditions):
     return found[::-1] if backwards else found
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("seed", range(6))
 def test_candidates_include_every_match_once_and_in_order(seed, monkeypatch):
     monkeypatch.setattr(by_topic, "BUCKETS", 2)

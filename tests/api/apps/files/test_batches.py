@@ -65,6 +65,7 @@ async def test_a_malformed_batch_and_a_failing_disk_store_nothing(running, monke
         assert (client.node.get("a"), client.used) == (None, 0)
 
 
+@pytest.mark.heavy
 async def test_held_bytes_need_no_room_and_outlive_their_first_name(running, monkeypatch):
     written = []
     monkeypatch.setattr(batch_module, "save_whole", lambda blobs: written.extend(blobs) or save_whole(blobs))

@@ -51,6 +51,7 @@ def ids_of(node, search):
     return [file["id"] for file in node.get(f"/v1/files?search={search}&limit=1000")["files"]]
 
 
+@pytest.mark.heavy
 def test_a_form_takes_150_files(node):
     answer = post_form(node, *(file_part(b"many-%d" % number) for number in range(150)))
     assert answer.status == 201
@@ -180,6 +181,7 @@ def test_a_text_keeps_its_charset(node, data, declared, served):
     assert (answer.headers["content-type"], answer.body) == (f"text/plain; charset={served}", data)
 
 
+@pytest.mark.heavy
 def test_curl_uploads_nine_files_at_once(node, curl, tmp_path):
     for number in range(1, 10):
         (tmp_path / f"q{number}").write_bytes(noise(4 * MIB))
@@ -232,6 +234,7 @@ const send = (query, size, options) => new Promise((resolve) => {
 """
 
 
+@pytest.mark.heavy
 def test_tus_js_client(node):
     before = node.records
     results = javascript(TUS_JS, node.url)

@@ -190,6 +190,7 @@ def test_a_browser_can_only_save_what_could_run(node: NodeProcess, type: str) ->
     assert headers["content-disposition"].startswith("attachment")
 
 
+@pytest.mark.heavy
 def test_a_forged_manifest_takes_no_room_and_blocks_no_real_file(node: NodeProcess) -> None:
     """A manifest can promise any size, or claim the hash of another file."""
     data, before = noise(MIB + 5), node.get("/v1/node")["files"]["bytes"]
@@ -228,6 +229,7 @@ def test_too_many_downloads_get_429_until_one_ends(node: NodeProcess) -> None:
     wait_until(lambda: node.ask("GET", "/videos/ten").status == 200, "a place is free")
 
 
+@pytest.mark.heavy
 def test_retracting_cuts_a_download_and_spares_the_same_bytes_under_another_id(node: NodeProcess) -> None:
     put(node, "mistake", LARGE)
     with begin_request(node, "GET /v1/files/mistake") as client, client.makefile("rb") as reader:

@@ -104,6 +104,7 @@ async def holds(it: Live, records: int) -> None:
     await eventually(lambda: len(it.node) == records)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("known", "without", "reader", "writer", "wrong"),
     [

@@ -46,6 +46,7 @@ def test_a_header_names_the_cause(node, path, case):
     assert "send no signature" not in answer.headers["warning"]  # this route requires one
 
 
+@pytest.mark.heavy
 def test_the_log_names_each_cause_once_and_has_a_bound():
     with lone_node() as node:
         for _ in range(3):

@@ -125,6 +125,7 @@ def test_the_message_of_the_old_encoder_names_a_file_of_the_cluster(node: NodePr
         assert post_job(node, path).status == 400
 
 
+@pytest.mark.heavy
 def test_a_file_that_does_not_look_like_a_video_gets_a_job_only_if_asked(node: NodeProcess) -> None:
     assert "video" not in put(node, "song.mp3", b"la la")
     assert node.get("/v1/videos/song.mp3")["code"] == "not-media"
@@ -166,6 +167,7 @@ def test_send_waits_for_a_transport_stream_and_says_what_is_left_out(node, tmp_p
     assert "two.ts: only sound track 1 of 2 is used" in sent.err
 
 
+@pytest.mark.heavy
 def test_cancel_kills_the_encoder_and_ends_a_wait(node: NodeProcess, gate: Gate) -> None:
     gate.hold.touch()
     put(node, "slow.mp4", numbered(clip("plain.mp4"), 1))
@@ -228,6 +230,7 @@ def test_the_player_is_the_file_that_its_page_describes(node: NodeProcess) -> No
     assert sha256(served).hexdigest() in (SHAKA.parent / "README.md").read_text()
 
 
+@pytest.mark.heavy
 def test_no_route_of_jobs_describes_a_file_to_a_client_that_may_not_read() -> None:
     with lone_node("--read-token", "eye", "--encoders", "0", "--name", "attic") as node:
         put(node, "payroll.mp4", clip("plain.mp4"))

@@ -82,6 +82,7 @@ def statuses(answers):
     return [status for status, _, _ in answers]
 
 
+@pytest.mark.heavy
 async def test_messages_and_errors(on_both):
     lists = [found for name, found in vars(cases).items() if name.isupper() and isinstance(found, list)]
     sent = [request(case.request, *case.headers, body=case.body) for found in lists for case in found]
@@ -135,6 +136,7 @@ async def test_a_poll_that_must_be_streamed_goes_on_to_quart():
             assert texts == [f"{number:04}" * 1000 for number in range(60)]
 
 
+@pytest.mark.heavy
 async def test_attachments(on_both):
     picture = b"\x89PNG\r\n\x1a\n" + bytes(100)
     sent = [
@@ -181,6 +183,7 @@ async def test_the_memory_for_bodies(on_both):
     assert statuses(await on_both(sent, HttpLimits(bodies_bytes_max=10))) == [200, 503]
 
 
+@pytest.mark.heavy
 async def test_the_base_url_and_failures(on_both, monkeypatch):
     async def publish(self, sent):
         raise FileError("busy", sent.base_url()) if sent.topic == "url" else RuntimeError()

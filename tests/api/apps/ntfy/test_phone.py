@@ -65,6 +65,7 @@ async def test_a_reconnect_repeats_only_ten_seconds_but_misses_no_late_message()
         assert await replayed(it, noon) == ["just before", "noon", "late"]
 
 
+@pytest.mark.heavy
 async def test_a_retraction_names_the_series_on_every_node_and_later() -> None:
     async with live() as a, live() as held_it, live() as never_held_it:
         stream = await follow(a, "/alerts/json")

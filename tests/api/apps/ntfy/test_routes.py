@@ -254,6 +254,7 @@ async def test_a_page_of_another_site_needs_permission() -> None:
         assert "access-control-allow-origin" not in other.headers
 
 
+@pytest.mark.heavy
 async def test_the_login_of_the_old_video_site_is_not_published() -> None:
     login = '{"user_name":"ann","pwd":"hunter2"}'
     bodies = [login.encode(encoding) for encoding in ("utf-8", "utf-8-sig", "utf-16")] + [
@@ -286,6 +287,7 @@ async def test_the_login_of_the_old_video_site_is_not_published() -> None:
             assert json.loads((await ask(node, "POST", target, body=text.encode())).body)["message"] == text
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("count", [0, 10, CHUNK_RECORDS + 1, 2 * CHUNK_RECORDS + 1])
 async def test_a_poll_of_one_chunk_is_sent_whole_and_a_longer_one_streamed(count: int) -> None:
     async with live() as node:

@@ -123,6 +123,7 @@ def test_an_error_leaves_the_connection_open(
     assert pong is True
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("subscribe", "last", "answer"),
     [

@@ -33,6 +33,7 @@ async def test_a_failure_whose_output_is_retracted_during_a_pause_is_posted_with
         assert b"hunter2" not in (await it.ask("GET /v1/checks/a/b", ADMIN)).body
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     "line", ["GET /v1/records", "GET /v1/records?newest=1", "POST /listAllRecentData", "GET /v1/records/{id}"]
 )

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from tests.api.access.sites import ADMIN, site
 from tests.api.apps.ntfy.client import ask, say
 from tests.api.apps.series.checks import JOB, REPORT, check_of, heard, refused
@@ -123,6 +125,7 @@ async def test_a_token_learns_only_of_the_pauses_and_results_that_it_may_read(pa
         assert json.loads(answer.body)["check"]["results"] == []
 
 
+@pytest.mark.heavy
 async def test_whatever_ends_a_check_warns_and_posts_one_notice(pass_time):
     """The right to post is enough to end a check, so that must never happen silently."""
     value = json.dumps({"id": "jobs/%d", "raw": "x", "attributes": {"series": "a"}})

@@ -55,6 +55,7 @@ async def test_a_run_names_its_host_or_else_its_token():
         assert senders == [("web", ""), ("", "router"), ("token--b-" + "x" * 55, ""), ("", "router")]
 
 
+@pytest.mark.heavy
 async def test_hosts_that_take_turns_are_noted_and_stored_once():
     async with private_node() as it:
         await define(it, "in=26h&failures=2")
@@ -75,6 +76,7 @@ async def test_hosts_that_take_turns_are_noted_and_stored_once():
         assert shown["last_failure"]["host"] == "db.example"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("report", ["POST /v1/ping/a/b", "POST /v1/ping/a/b/1", "PUT /v1/series/a/b"])
 async def test_a_check_remembers_when_it_was_late(pass_time, report):
     async with private_node() as it:
@@ -94,6 +96,7 @@ async def test_a_check_remembers_when_it_was_late(pass_time, report):
         assert (await check(it))["late_periods"] == periods[1:]
 
 
+@pytest.mark.heavy
 async def test_a_hanging_run_shows_beside_later_runs_while_its_start_lives(pass_time):
     async with private_node() as it:
         await define(it)
@@ -109,6 +112,7 @@ async def test_a_hanging_run_shows_beside_later_runs_while_its_start_lives(pass_
         assert (await check(it))["open_runs"] == []
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(("start", "end"), [("", ""), (RID, RID), ("", RID), (RID, "")])
 async def test_the_end_of_a_run_closes_its_start(pass_time, start, end):
     async with private_node() as it:

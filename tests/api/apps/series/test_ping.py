@@ -229,6 +229,7 @@ async def test_a_first_run_that_is_killed_creates_a_failed_check():
         assert it.node.plans.names() == ["a", "b"]
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("signal", ["INT", "HUP", "PIPE", "BUS", "RTMIN+3", "SIGPWR"])
 async def test_no_signal_creates_a_check_of_its_own_name(signal):
     async with private_node() as it:

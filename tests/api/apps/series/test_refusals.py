@@ -86,6 +86,7 @@ async def test_a_retraction_without_room_for_its_cancel_says_that_the_check_has_
         assert it.node.plans.scheduler.index.get("jobs/a").raw == ""
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("method", "target", "said"),
     [
@@ -111,6 +112,7 @@ async def test_a_request_that_ends_a_check_says_so_although_its_commit_fails(
         assert said in answer.body.decode()
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("code", ["store-full", "not-durable"])
 @pytest.mark.parametrize("target", [f"{REPORT}&failure=broken", "/v1/ping/jobs/a/fail"])
 async def test_a_failure_without_room_says_that_the_check_has_noted_it(pass_time, monkeypatch, target, code):
@@ -148,6 +150,7 @@ async def test_a_report_counts_once_on_a_full_disk(pass_time, monkeypatch, targe
         assert len(await heard(it)) == (1 if state == "failed" else 0)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("target", ["/v1/series/jobs/new?in=1h&back=back", f"{JOB}?in=1h", JOB])
 async def test_a_post_that_a_full_disk_refuses_leaves_the_check(pass_time, monkeypatch, target):
     async with live() as it:

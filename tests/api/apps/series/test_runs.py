@@ -48,6 +48,7 @@ async def test_a_check_keeps_thirty_runs_and_its_last_success_however_old():
         assert 'dayfly_check_last_success_timestamp_seconds{check="a/b"} 1' in metrics
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("path", "exit", "state"),
     [
@@ -152,6 +153,7 @@ async def test_a_retried_success_does_not_end_a_later_failure(pass_time, seconds
         assert await results(it) == ["ok", "failed"]
 
 
+@pytest.mark.heavy
 async def test_only_the_nth_failure_is_posted_and_then_reminders_and_the_recovery(pass_time):
     async with private_node() as it:
         await define(it, "in=1d&failures=3&remind=4h")
@@ -209,6 +211,7 @@ async def test_kept_output_outlives_its_record_until_the_next_failure(pass_time)
         assert kept(it) == []
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     "line",
     [
@@ -310,6 +313,7 @@ async def test_a_retracted_check_begins_without_runs():
         assert (await check(it))["last_failure"] is None
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("line", "reason"),
     [

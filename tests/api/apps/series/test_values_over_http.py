@@ -242,6 +242,7 @@ def test_a_node_that_is_catching_up_denies_no_value():
         assert "warning" not in late.ask("DELETE", "/v1/files/f?exact=1").json()
 
 
+@pytest.mark.heavy
 def test_the_cancel_of_a_message_for_later_names_the_peers_that_hold_it_and_the_lost_ones():
     with cluster() as c:
         a, b, gone = (c.add("--name", name) for name in ("a", "b", "gone"))

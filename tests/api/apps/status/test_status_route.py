@@ -69,6 +69,7 @@ async def test_the_answer_follows_reports_pauses_and_the_mere_time(monkeypatch):
         assert await line(it) == (False, "1 failed, 1 late")
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("peers", "paused", "expected", "limited"),
     [

@@ -32,6 +32,7 @@ def machine(tmp_path, mock_clock, monkeypatch):
     return Machine(tmp_path / "data", mock_clock)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("settings", "error_ms"),
     [
@@ -68,6 +69,7 @@ async def test_a_start_with_another_validator_deletes_nothing(machine, mock_cloc
     await machine.check_whole()
 
 
+@pytest.mark.heavy
 async def test_kept_bytes_take_space_and_go_with_their_rows(machine, mock_clock):
     await machine.fill()
     await machine.wait(100)
@@ -83,6 +85,7 @@ async def test_kept_bytes_take_space_and_go_with_their_rows(machine, mock_clock)
     assert sorted(deleted) == sorted(map(len, DATA.values()))
 
 
+@pytest.mark.heavy
 async def test_a_jump_of_the_clock_deletes_nothing(machine, mock_clock):
     await machine.fill()
     async with machine.node() as node:
@@ -98,6 +101,7 @@ async def test_a_jump_of_the_clock_deletes_nothing(machine, mock_clock):
     await machine.check_whole()
 
 
+@pytest.mark.heavy
 async def test_a_node_that_has_long_run_deletes_nothing_while_a_member_disputes_its_clock(
     machine, mock_clock
 ):
@@ -176,6 +180,7 @@ async def test_after_damage_the_bytes_wait_for_records_from_peers(machine, mock_
         await until(lambda: len(folders(machine.path)) == 1, "the other file is deleted", 30)
 
 
+@pytest.mark.heavy
 async def test_an_unfinished_upload_waits_an_hour_whatever_the_date_or_the_settings(machine, mock_clock):
     async with machine.node() as node:
         begun = await node.uploads.begin(PostedFile("name", "text/plain", "a"), 4)

@@ -75,6 +75,7 @@ async def test_wrong_bytes_in_a_batch_are_not_stored(monkeypatch, tmp_path):
         assert not any(b"!" in path.read_bytes() for path in tmp_path.rglob("bytes"))
 
 
+@pytest.mark.heavy
 async def test_a_node_on_demand_evicts_the_copies_that_it_used_least_recently():
     async with pair(files="on-demand", files_max="1MiB") as (first, second):
         large = {id: id.encode() * 300_000 for id in "abcde"}

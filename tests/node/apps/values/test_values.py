@@ -107,6 +107,7 @@ def test_a_value_follows_one_from_a_clock_that_is_ahead():
     assert node.post("plain").time_stamp < T0 + 10
 
 
+@pytest.mark.heavy
 def test_a_look_up_costs_the_same_with_10_and_10_000_older_values(monkeypatch):
     touched = []
 

@@ -152,6 +152,7 @@ raise ImportError
 """
 
 
+@pytest.mark.heavy
 async def test_few_processes_load_apprise_at_once_and_the_service_is_not_blamed_for_that_time(
     receiver, tmp_path, monkeypatch
 ):
@@ -175,6 +176,7 @@ async def test_few_processes_load_apprise_at_once_and_the_service_is_not_blamed_
     assert failure.unconnected
 
 
+@pytest.mark.heavy
 async def test_a_service_that_hangs_does_not_keep_apprise_from_starting_for_another(receiver, monkeypatch):
     monkeypatch.setattr(destinations.through_apprise, "STARTS_MAX", 1)
     monkeypatch.setattr(destinations.through_apprise, "READ_TIMEOUT_S", 120)
@@ -223,6 +225,7 @@ async def test_a_request_whose_answer_is_late_may_have_arrived(receiver, monkeyp
     assert not failure.unconnected
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("scheme", ["ntfy+http", "json"])
 async def test_a_probe_only_connects_and_a_failure_says_if_it_could_not(receiver, scheme):
     assert await send(f"{scheme}://{receiver.host}/topic", message(is_probe=True)) is None

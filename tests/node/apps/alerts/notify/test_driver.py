@@ -39,6 +39,7 @@ class Disk:
         self.has_saved_first |= not self.requests
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(("fault", "save_s"), [("is slow", 600), ("fails", 600), ("hangs", 0.1)])
 async def test_an_alert_waits_only_for_a_disk_that_works(receiver, monkeypatch, fault, save_s):  # noqa: F811
     monkeypatch.setattr(driver, "SAVE_S", save_s)

@@ -82,6 +82,7 @@ def test_an_ended_plan_stays_ended_for_a_node_that_returns_days_later(end):
         assert host.shown() == []
 
 
+@pytest.mark.heavy
 def test_copies_carry_a_plan_through_six_days_of_new_nodes_and_then_end():
     a = Host()
     a.expect(6 * TTL_MS)
