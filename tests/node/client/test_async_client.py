@@ -6,7 +6,6 @@ import inspect
 import io
 import socket
 import threading
-import time
 import typing
 from contextlib import ExitStack, suppress
 
@@ -164,12 +163,16 @@ def test_a_cancelled_upload_stops(node, loop):
 def test_a_hundred_watches_starve_nobody(node, loop, monkeypatch):
     """The first streams stall between connect and request, as on a busy machine. A node takes 64 of those."""
     send = exchange.send_unchecked
-    stalled_at = []
+    stalled = []
+    released = threading.Event()
 
     def send_late(address, connection, method, path, *rest):
         if path.startswith("/v1/stream"):
-            stalled_at.append(time.monotonic())
-            time.sleep(max(stalled_at[0] + 1.5 - time.monotonic(), 0))
+            stalled.append(connection)
+            released.wait(1.5)
+            if stalled[-1] is connection:  # No further stream connects.
+                released.set()
+            released.wait()
         return send(address, connection, method, path, *rest)
 
     monkeypatch.setattr(exchange, "send_unchecked", send_late)

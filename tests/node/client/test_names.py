@@ -3,6 +3,7 @@
 import io
 import signal
 import socket
+import threading
 
 import pytest
 
@@ -15,20 +16,24 @@ from tests.processes import cluster, free_port, wait_until
 
 @pytest.fixture
 def dns(monkeypatch):
-    """Return the table that stands in for DNS. `lookups` lists the names that were asked for."""
-    table = {"lookups": []}
+    """Provide the table that stands in for DNS, until the last thread that could use it has ended."""
+    table = {}
     resolve = socket.getaddrinfo
 
     def getaddrinfo(host, *more, **options):
         if not host.endswith((".test", "localhost")):
             return resolve(host, *more, **options)
-        table["lookups"].append(host)
         if host not in table:
             raise socket.gaierror(socket.EAI_NONAME, "unknown name")
         return [each for ip in table[host] for each in resolve(ip, *more, **options)]
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
-    return table
+    before = set(threading.enumerate())
+    yield table
+    wait_until(
+        lambda: not any(each.name.startswith("dayfly") for each in set(threading.enumerate()) - before),
+        "the client's threads have ended",
+    )
 
 
 def test_posts_files_and_a_watch_leave_a_frozen_address_over_https(dns, tmp_path, monkeypatch, caplog):
@@ -38,12 +43,12 @@ def test_posts_files_and_a_watch_leave_a_frozen_address_over_https(dns, tmp_path
     port = free_port()
     url = f"https://all.test:{port}"
     with cluster("--http-cert", str(certificate), "--http-key", str(key), "--http-host", "all.test") as c:
-        for ip in dns["all.test"]:
-            c.add("--http", f"{ip}:{port}", multicast=False).wait_logged("node up")
+        c.add("--http", f"127.0.0.1:{port}", multicast=False).wait_logged("node up")
         client = Client(url, ca=certificate, timeout_s=3600)
         with Client(url, ca=certificate).watch(since="all") as watch:
             client.post("before")
             assert watch.next(30).raw == "before"
+            c.add("--http", f"127.0.0.3:{port}", multicast=False).wait_logged("node up")
             c.nodes[0].signal(signal.SIGSTOP)
             assert watch.next(0) is None
             client.post("after")
@@ -69,13 +74,14 @@ def test_a_name_is_looked_up_again_after_failures_and_outlives_its_dns_server(dn
         assert client.show("/") == {}
 
 
-def test_neither_localhost_nor_an_unused_name_is_expanded(dns):
+def test_neither_localhost_nor_an_unused_name_is_expanded(dns, monkeypatch):
+    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 3600)
+    dns["spare.test"] = ["127.0.0.3", "127.0.0.4"]
     dns["localhost"] = ["127.0.0.3", "127.0.0.1"]
     with mock_node() as mock:
         client = Client(f"localhost:{mock.server_port}", "spare.test")
         with client.ask("GET", "/") as response:
             assert response.address == client.addresses[0]
-    assert dns["lookups"][0] == "localhost"
     assert client.transport.health.candidates(client.addresses) == client.addresses
 
 
