@@ -64,7 +64,7 @@ _post = operation(
     problems=("bad-json", *RECORD),
     body={JSON: OriginalRecord},
     refusal=OriginalAnswer,
-    example="""curl -d '{"id":"a","raw":"hello","signature":"5d41402abc4b2a76b9719d911017c592"}' """
+    example="""curl -d '{"id":"first","raw":"hello","signature":"5d41402abc4b2a76b9719d911017c592"}' """
     "{node}/postNewData",
 )
 _list = operation(

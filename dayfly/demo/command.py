@@ -71,6 +71,19 @@ def demo(
     The nodes watch each other: ten seconds after one dies, the others post a notice under nodes/. Other
     machines cannot reach these nodes. Ctrl-C stops all of them.
     """
+    given = {
+        "ttl": ttl,
+        "sync_interval": sync_interval,
+        "multicast": multicast,
+        "cluster": cluster,
+        "data_dir": data_dir,
+        "key_file": key_file,
+    }
+    _run(count, http_port, given, plain=plain, as_json=as_json)
+
+
+def _run(count: int, http_port: int, given: dict[str, str | None], *, plain: bool, as_json: bool) -> None:
+    """Plan the nodes and run them. `given` has the settings from flags, and None for those left out."""
     from dayfly.demo.folders import Folders
     from dayfly.demo.nodes import Fleet, choose_ports, dayfly_command, further_arguments, plan_nodes
     from dayfly.demo.run import run_demo
@@ -79,14 +92,8 @@ def demo(
         http_ports, peer_ports, taken = choose_ports(http_port, count)
     except ValueError as error:
         end(f"--http-port {http_port}: {error}", EXIT_USAGE)
-    given = {
-        "ttl": ttl,
-        "sync_interval": sync_interval,
-        "multicast": multicast,
-        "cluster": f"demo-{http_ports[0]}" if cluster is None else cluster,
-        "data_dir": data_dir,
-        "key_file": key_file,
-    }
+    if given["cluster"] is None:
+        given = given | {"cluster": f"demo-{http_ports[0]}"}
     file = file_beside_setup()
     gathered = gather({key: [text] for key, text in given.items() if text is not None}, os.environ, file)
     config, links = _checked(gathered)
