@@ -9,6 +9,7 @@ import threading
 
 import pytest
 
+from dayfly.cli.folders.inbox_run import QUICK_BYTES_MAX
 from node.client import Client
 from tests.dayfly.cli.inboxes import inbox, put, tree  # noqa: F401 - a fixture
 from tests.dayfly.commands import dayfly
@@ -191,7 +192,7 @@ def test_files_without_a_source_hold_up_no_other(node, inbox, tmp_path):
 
 @pytest.mark.heavy
 def test_it_goes_on_after_kills_in_a_download_with_a_limited_token(inbox, tmp_path):
-    box, big = tmp_path / "box", random.Random(2).randbytes(1 << 20) * 96
+    box, big = tmp_path / "box", random.Random(2).randbytes(QUICK_BYTES_MAX * 3 // 2)
     key = str(tmp_path / "cluster.key")
     assert dayfly("keygen", "-o", key).code == 0
     with cluster("--data-dir", str(tmp_path / "data"), "--private", "--key-file", key) as nodes:
