@@ -89,6 +89,7 @@ def test_it_has_the_methods_and_arguments_of_the_blocking_client():
             )
 
 
+@pytest.mark.heavy_after_first
 @both
 def test_results_errors_and_progress_reach_the_loop(node, loop):
     async def main():
@@ -110,6 +111,7 @@ def test_results_errors_and_progress_reach_the_loop(node, loop):
     loop.run(main)
 
 
+@pytest.mark.heavy
 @both
 def test_cancelled_waits_lose_no_record(node, loop):
     async def main():
@@ -134,6 +136,7 @@ def test_cancelled_waits_lose_no_record(node, loop):
     loop.run(main)
 
 
+@pytest.mark.heavy
 @both
 def test_a_cancelled_upload_stops(node, loop):
     cancelled = threading.Event()
@@ -159,6 +162,7 @@ def test_a_cancelled_upload_stops(node, loop):
     loop.run(main)
 
 
+@pytest.mark.heavy
 @both
 def test_a_hundred_watches_starve_nobody(node, loop, monkeypatch):
     """The first streams stall between connect and request, as on a busy machine. A node takes 64 of those."""
@@ -197,6 +201,7 @@ def test_a_hundred_watches_starve_nobody(node, loop, monkeypatch):
     loop.run(main)
 
 
+@pytest.mark.heavy
 @both
 def test_a_cancelled_call_resets_its_connection_and_is_not_sent_on(loop, monkeypatch, caplog):
     monkeypatch.setattr("node.client.patient_socket.QUIET_S", 3600)  # Only the cancellation ends the wait.

@@ -287,6 +287,7 @@ async def test_a_cancelled_wait_loses_no_record(node: NodeProcess) -> None:
         assert [(await anext(watch)).id for _ in range(2)] == ["cancelled/1", "cancelled/2"]
 
 
+@pytest.mark.heavy
 def test_a_watch_moves_between_nodes_and_delivers_every_record_once() -> None:
     """A watch delivers every record once, although nodes are killed and restarted meanwhile."""
     with cluster() as c:
@@ -350,6 +351,7 @@ def test_https_at_a_plain_port_says_what_to_write(node: NodeProcess) -> None:
         Client(url).post("x")
 
 
+@pytest.mark.heavy
 def test_a_node_that_is_catching_up_never_denies_a_record(node, tmp_path):
     ready = Client(node.url)
     ready.post("alive", id="late/text")
@@ -384,6 +386,7 @@ def test_a_node_that_is_catching_up_never_denies_a_record(node, tmp_path):
         assert late.ask("GET", "/readyz").status == 200
 
 
+@pytest.mark.heavy
 def test_a_node_that_gave_up_waiting_says_so():
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,

@@ -81,6 +81,7 @@ def test_long_waits_hold_back_no_request(monkeypatch):
         assert list(answers) == [{}] * len(paths)
 
 
+@pytest.mark.heavy
 def test_a_hundred_threads_share_a_client(node):
     with Client(node.url) as client, ThreadPoolExecutor(100) as threads:
         ids = set(threads.map(lambda number: client.post(str(number), prefix="threads/").id, range(1000)))
@@ -105,6 +106,7 @@ def test_a_post_whose_kept_connection_breaks_is_stored_once(node, is_stored):
         assert [record.raw for record in client.list(prefix=f"{is_stored}/")] == ["x", "y"]
 
 
+@pytest.mark.heavy
 def test_certificates_are_loaded_once_until_their_file_changes(tmp_path):
     certificate, key = make_certificate(tmp_path)
     ca = tmp_path / "trusted.pem"

@@ -63,6 +63,7 @@ def test_a_frozen_node_is_left_once_and_its_late_request_changes_nothing():
         wait_until(lambda: histories() == {"3210"}, "all nodes have each value once, in order")
 
 
+@pytest.mark.heavy
 def test_a_thawed_node_skips_abandoned_requests(node):
     """Otherwise a value whose short life has ended on the other nodes would come back as the newest."""
     with lone_node() as first, ThreadPoolExecutor() as threads:
@@ -74,6 +75,7 @@ def test_a_thawed_node_skips_abandoned_requests(node):
         assert first.records == 0
 
 
+@pytest.mark.heavy
 def test_a_request_that_must_not_run_late_is_not_sent_to_a_frozen_node(node, monkeypatch):
     # If the second node missed its only probe too, the client would stay with the first one.
     monkeypatch.setattr("node.client.health.PROBE_S", 6.0)
@@ -87,6 +89,7 @@ def test_a_request_that_must_not_run_late_is_not_sent_to_a_frozen_node(node, mon
         assert [record.raw for record in Client(first.url).list()] == ["1"]
 
 
+@pytest.mark.heavy
 def test_once_sent_such_a_request_waits_for_the_thaw(node):
     with lone_node() as first, ThreadPoolExecutor() as threads, pytest.MonkeyPatch.context() as patch:
         patch.setattr("node.client.health.NodeHealth.check_best", lambda *_: None)
@@ -100,6 +103,7 @@ def test_once_sent_such_a_request_waits_for_the_thaw(node):
         assert [len([*Client(each.url).series(prefix="plan")]) for each in (first, node)] == [1, 0]
 
 
+@pytest.mark.heavy
 def test_a_node_that_drops_new_connections_is_left(node):
     # Linux drops a SYN while the queue of a listener is full.
     with (
@@ -109,6 +113,7 @@ def test_a_node_that_drops_new_connections_is_left(node):
         assert serving(Client(str(hole.getsockname()[1]), node.url, timeout_s=ENDLESS_S)) == node.url
 
 
+@pytest.mark.heavy
 @pytest.mark.usefixtures("patient_probes")
 def test_a_slow_node_that_passes_probes_keeps_its_request(node):
     with ThreadPoolExecutor() as threads, mock_node() as slow:
@@ -119,6 +124,7 @@ def test_a_slow_node_that_passes_probes_keeps_its_request(node):
         assert (asking.result(), len(slow.requests)) == (slow.url, 1)
 
 
+@pytest.mark.heavy
 def test_a_client_with_one_address_waits_without_a_probe():
     with mock_node() as silent:
         silent.may_answer.clear()
@@ -128,6 +134,7 @@ def test_a_client_with_one_address_waits_without_a_probe():
         assert (silent.probes, len(silent.requests)) == (0, 1)
 
 
+@pytest.mark.heavy
 @pytest.mark.usefixtures("patient_probes")
 def test_a_client_reads_what_a_full_node_could_not_take(node):
     with lone_node("--records-max", "1000") as full:
@@ -139,6 +146,7 @@ def test_a_client_reads_what_a_full_node_could_not_take(node):
         assert client.get("k/1").raw == Client(full.url, node.url).get("k/1").raw == "x"
 
 
+@pytest.mark.heavy
 @pytest.mark.usefixtures("patient_probes")
 def test_an_isolated_node_is_left_unless_it_is_the_last(node):
     with cluster() as c:
@@ -155,6 +163,7 @@ def test_an_isolated_node_is_left_unless_it_is_the_last(node):
         assert survivor.get("stays").raw == "y"
 
 
+@pytest.mark.heavy
 def test_a_list_goes_on_when_its_node_freezes_between_two_pages(node):
     with lone_node() as first:
         for each in (first, node):
@@ -166,6 +175,7 @@ def test_a_list_goes_on_when_its_node_freezes_between_two_pages(node):
     assert ids == [f"listed/{number}" for number in range(1100)]
 
 
+@pytest.mark.heavy
 @pytest.mark.usefixtures("patient_probes")
 def test_calls_avoid_a_node_that_a_watch_has_found_silent(node):
     with lone_node() as first:
@@ -179,6 +189,7 @@ def test_calls_avoid_a_node_that_a_watch_has_found_silent(node):
                 assert client.transport.health.order(client.addresses)[0].node == node.url
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("method", ["GET", "POST"])
 def test_a_silent_node_is_left_although_the_other_answers_probes_slowly(monkeypatch, method):
     monkeypatch.setattr("node.client.health.PROBE_S", 0.35)

@@ -39,6 +39,7 @@ def forbidden(_):
     raise upload.NodeRefused(403, "forbidden", "this token may not read")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_a_file_that_loses_its_id_during_the_wait_is_reported_as_its_version(is_interrupted):
     with cluster() as c:
@@ -58,6 +59,7 @@ def test_a_file_that_loses_its_id_during_the_wait_is_reported_as_its_version(is_
         assert (file.size, file.id) == (5, b.get("/v1/series/plan")["id"])
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("status", "code"), [(507, "no-room"), (507, "not-durable"), (503, "wrong-clock"), (421, "bad-host")]
 )
@@ -69,6 +71,7 @@ def test_the_trouble_of_one_node_leads_to_the_next(node, status, code):
     assert node.ask("GET", f"/v1/files/{code}").body == b"keys"
 
 
+@pytest.mark.heavy
 def test_a_node_without_room_says_so_if_the_other_is_not_trusted(tmp_path):
     certificate, key = make_certificate(tmp_path)
     with cluster() as c:

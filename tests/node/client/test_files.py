@@ -91,6 +91,7 @@ def test_a_file_that_changes_is_not_published(
     assert Client(node.url).get("changes") is None
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("part", "most"), [(DATA[:-9], MIB), (DATA, MIB), (b"rot", 25 * MIB)], ids=["most", "all", "rot"]
 )

@@ -36,6 +36,7 @@ def dns(monkeypatch):
     )
 
 
+@pytest.mark.heavy
 def test_posts_files_and_a_watch_leave_a_frozen_address_over_https(dns, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr("node.client.stream.KEEPALIVE_S", 1)
     dns["all.test"] = ["127.0.0.1", "127.0.0.3"]

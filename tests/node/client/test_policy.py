@@ -59,6 +59,7 @@ def test_all_calls_pass_a_proxy_in_trouble(node, status):
             assert proxy.requests
 
 
+@pytest.mark.heavy
 def test_a_transfer_obeys_retry_after(monkeypatch):
     monkeypatch.setattr("node.client.transfer.STALL_S", 1.6)
     with mock_node(429, {"retry-after": "10"}) as proxy, pytest.raises(NodeRefused):

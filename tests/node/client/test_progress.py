@@ -82,6 +82,7 @@ def test_what_is_remembered_is_bounded_by_life_and_by_number() -> None:
     assert len(old) == 2
 
 
+@pytest.mark.heavy
 def test_old_records_are_forgotten_many_at_a_time() -> None:
     """Old records are forgotten many at a time, so a few more than the limit may be kept."""
     count = 30_000
@@ -201,6 +202,7 @@ def test_a_state_of_other_nodes_still_says_where_the_watch_began() -> None:
             following(WatchState({}, damaged))
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("count", [1, SAVED_MAX + 1000])
 def test_records_from_before_the_start_stay_skipped_after_a_resume(count: int) -> None:
     held, progress = [record(f"old{i}") for i in range(count)], Progress(None)

@@ -90,6 +90,7 @@ def write(client, rng, ids):
             client.retract(ids[-1 - pick])
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", seeds(1))
 def test_every_watch_ends_on_the_newest_values_after_faults(seed):
     rng = Random(seed)

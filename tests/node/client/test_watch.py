@@ -29,6 +29,7 @@ def saved(state):
     return msgspec.json.decode(msgspec.json.encode(state), type=WatchState)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("clock_error_s", [0, -3600, 3600])
 def test_a_watch_begins_at_the_call(node, monkeypatch, clock_error_s):
     monkeypatch.setattr(time, "time_ns", lambda: int((time.time() + clock_error_s) * 1e9))
@@ -41,6 +42,7 @@ def test_a_watch_begins_at_the_call(node, monkeypatch, clock_error_s):
             assert watch.next(30).raw == "after"
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("since", ["now", "all", "100ms"])
 def test_the_first_state_is_a_position(node, monkeypatch, since):
     client = Client(node.url)
@@ -89,6 +91,7 @@ def test_a_dropped_watch_leaves_no_thread(node):
     wait_until(lambda: set(threading.enumerate()) <= before, "the thread has ended")
 
 
+@pytest.mark.heavy
 def test_a_watch_leaves_an_isolated_and_a_frozen_node_but_not_the_last_survivor():
     with cuttable_cluster(3) as c, Client(*(node.url for node in c.nodes)).watch() as watch:
         first, second, third = c.nodes
@@ -111,6 +114,7 @@ def test_a_watch_leaves_an_isolated_and_a_frozen_node_but_not_the_last_survivor(
         assert watch.next(30).raw == "only the third is left"
 
 
+@pytest.mark.heavy
 def test_a_watch_leaves_a_full_node():
     with cluster() as c:
         small, large = c.add("--records-max", "1000"), c.add()
@@ -123,6 +127,7 @@ def test_a_watch_leaves_a_full_node():
             assert watch.next(30).id == "k/2"
 
 
+@pytest.mark.heavy
 def test_a_checkpoint_spares_the_replay_on_another_node():
     with cluster() as c:
         first, second = c.start(2)
@@ -179,6 +184,7 @@ def test_a_watch_waits_in_queues_that_were_patched_after_the_import(node, monkey
         wait_until(lambda: watch.next(0) is None and waiters >= expected, "both threads have waited")
 
 
+@pytest.mark.heavy
 def test_after_a_fork_each_process_gets_all_records(node):
     program = """if True:
         import os, sys
@@ -232,6 +238,7 @@ def test_report_is_called_in_the_thread_that_reads_the_watch(node):
     assert calls == [(threading.current_thread(), True), (threading.current_thread(), False)]
 
 
+@pytest.mark.heavy
 def test_watches_outlive_an_outage_at_their_start():
     with lone_node() as late:
         late.kill()
