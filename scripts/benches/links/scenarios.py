@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from random import Random
 
+from cluster.membership.candidates import RELAYED_BACKOFF_S_MAX
 from scripts.benches.links.mirror import Mirror
 from scripts.benches.links.sites import Sites, notices, seconds_until
 from scripts.benches.links.texts import Texts, noise, sales
@@ -48,6 +49,12 @@ def six_nodes_one_port(sites: Sites) -> None:
     for host in sites.link.hosts:
         host.space.run("nft", "-f", "-", script=table)
     six_nodes(sites)
+
+
+def six_nodes_backed_off(sites: Sites) -> None:
+    """Also wait until the dials to the closed ports are as rare as they stay."""
+    six_nodes_one_port(sites)
+    time.sleep(RELAYED_BACKOFF_S_MAX)
 
 
 def _settle(sites: Sites | Mirror) -> None:
@@ -220,7 +227,7 @@ class Scenario:
 SCENARIOS = {
     "metered": Scenario(THIN, partial(metered, two_nodes), with_nats=True),
     "metered-sites": Scenario(THIN, partial(metered, six_nodes)),
-    "metered-port": Scenario(THIN, partial(metered, six_nodes_one_port)),
+    "metered-port": Scenario(THIN, partial(metered, six_nodes_backed_off)),
     "burst": Scenario(THIN, partial(burst, two_nodes, sales, 12_000), with_nats=True),
     "burst-noise": Scenario(THIN, partial(burst, two_nodes, noise, 12_000), with_nats=True),
     "burst-sites": Scenario(THIN, partial(burst, six_nodes, sales, 2000)),
