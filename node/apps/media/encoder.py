@@ -35,6 +35,12 @@ _UNKNOWN: Final = "ffmpeg does not know its format"
 _EMPTY: Final = "its track is empty"
 _DAMAGED: Final = "the original is damaged in some places"
 
+# What ffmpeg adds after an error of any kind.
+_CONSEQUENCE: Final = re.compile(
+    "Task finished with error|Terminating thread|Could not open encoder before EOF|Nothing was written"
+    "|Last message repeated"
+)
+
 
 @dataclass
 class Encoder:
@@ -68,12 +74,14 @@ class Encoder:
         tone_map = is_hdr and b" zscale " in (await self._run(self.programs.ffmpeg, ["-filters"])).output
         copy = await self._may_copy(probed)
         steps = plan.plan_steps(probed, copy=copy, tone_map=tone_map)
-        indexes, is_damaged = await self._encode(probed, steps)
+        indexes, is_damaged = await self._encode(self.source, probed, steps)
         lead_s = round(indexes[0].duration_s - indexes[-1].duration_s, 3)
         # Only the result reveals these two. A player stops at damage that was copied, but ffmpeg can hide it.
         if (copy and is_damaged) or abs(lead_s) > plan.LEAD_S_MAX:
             steps = plan.plan_steps(probed, copy=False, tone_map=tone_map, lead_s=lead_s)
-            indexes, is_damaged = await self._encode(probed, steps)
+            indexes, is_damaged = await self._encode(self.source, probed, steps)
+        if probed.sound is not None:
+            indexes[-1] = await self._fill_last_gaps(indexes[-1])
         duration_s = round(max(index.duration_s for index in indexes), 3)
         renditions = [_rendition(step, index) for step, index in zip(steps, indexes, strict=True)]
         flaws = [_PALE] if is_hdr and not tone_map else []
@@ -94,8 +102,14 @@ class Encoder:
         probed = probe.describe(contents, picture, await self._choose_sound(contents, rejected))
         probe.check_duration(probed.duration_s, self.duration_s_max)
         if picture is not None:
-            tail = head if head.total == picture.nb_frames else await self._packets(picture, whole=True)
-            probed = probed._replace(head=head.timed, still=probe.last_still(contents, probed, tail))
+            tail = head
+            if head.total != picture.nb_frames:
+                tail = await self._packets(self.source, picture, whole=True)
+            probed = probed._replace(
+                head=head.timed,
+                still=probe.last_still(contents, probed, tail),
+                peak_rate=max(probe.peak_rate(head), probe.peak_rate(tail)),
+            )
             probe.check_duration(probed.still[1] if probed.still else 0, self.duration_s_max)
         return probed, probe.left_out(contents, probed, rejected)
 
@@ -104,7 +118,7 @@ class Encoder:
     ) -> tuple[ProbedStream | None, Packets]:
         """Return the first playable picture and its first packets. `rejected` gets the reasons for others."""
         for track in contents.tracks("video")[:TRIED_TRACKS_MAX]:
-            head = await self._packets(track, whole=False)
+            head = await self._packets(self.source, track, whole=False)
             if head.total and track.is_decodable:
                 return track, head
             rejected[track.index] = _UNKNOWN if head.total else _EMPTY
@@ -117,13 +131,15 @@ class Encoder:
         for track in contents.tracks("audio")[:TRIED_TRACKS_MAX]:
             listing = await self._list(probe.sound_arguments(str(self.source), track))
             if b"frame," in listing.output:
-                return track
+                return probe.with_true_start(track, listing.output)
             rejected[track.index] = _UNKNOWN if b"packet," in listing.output else _EMPTY
         return None
 
-    async def _packets(self, track: ProbedStream, *, whole: bool) -> Packets:
-        listing = await self._list(probe.packet_arguments(str(self.source), track, whole=whole))
-        return probe.read_packets(listing.output, whole=whole)._replace(had_errors=bool(listing.errors))
+    async def _packets(self, source: Path, track: ProbedStream, *, whole: bool) -> Packets:
+        """List a track's packets. Of a long one, about the last 30,000 fit into `KEPT_OUTPUT_BYTES`."""
+        listing = await self._list(probe.packet_arguments(str(source), track, whole=whole))
+        packets = await trio.to_thread.run_sync(probe.read_packets, listing.output)
+        return packets._replace(had_errors=bool(listing.errors))
 
     async def _list(self, arguments: Sequence[str]) -> Finished:
         """Run ffprobe. While it prints, it counts as making progress."""
@@ -144,10 +160,14 @@ class Encoder:
         )
         return finished.code == 0 and not plan.has_open_gop(finished.output)
 
-    async def _encode(self, probed: ProbedFile, steps: Sequence[PlannedFile]) -> tuple[list[Mp4Index], bool]:
+    async def _encode(
+        self, source: Path, probed: ProbedFile, steps: Sequence[PlannedFile]
+    ) -> tuple[list[Mp4Index], bool]:
         """Return the index of each output file, and whether the input is damaged."""
-        arguments = plan.encode_arguments(str(self.source), steps, self.duration_s_max)
+        arguments = plan.encode_arguments(str(source), steps, self.duration_s_max)
         finished = await self._run(self.programs.ffmpeg, arguments)
+        if finished.code != 0 and (relabel := plan.relabel_arguments(probed.picture, finished.errors)):
+            finished = await self._run(self.programs.ffmpeg, [*relabel, *arguments])
         if -finished.code in FILE_SIZE_SIGNALS:
             raise EncodeError(
                 f"the result is larger than --files-max ({self.file_bytes_max} bytes)", "no-room"
@@ -159,6 +179,20 @@ class Encoder:
         probe.check_complete(probed, made_s, had_errors=is_damaged)
         probe.check_duration(made_s - 1, self.duration_s_max)
         return indexes, is_damaged
+
+    async def _fill_last_gaps(self, index: Mp4Index) -> Mp4Index:
+        """Encode the result's sound once more if it still has gaps. Return its index.
+
+        No filter sees a gap just where the channels or the sample rate change, as between joined clips.
+        """
+        track = ProbedStream()
+        packets = await self._packets(Path(plan.SOUND_NAME), track, whole=True)
+        if not plan.is_out_of_step(packets.total, index.duration_s):
+            return index
+        source = (self.folder / plan.SOUND_NAME).rename(self.folder / "gaps.mp4").absolute()
+        probed = ProbedFile("mov", start_s=0, duration_s=index.duration_s, picture=None, sound=track)
+        indexes, _ = await self._encode(source, probed, plan.plan_steps(probed, copy=False, tone_map=False))
+        return indexes[0]
 
     async def _poster(self, steps: Sequence[PlannedFile], duration_s: float) -> str:
         """Return the file name of the preview image, or ""."""
@@ -233,8 +267,11 @@ class Encoder:
     def _failure(self, program: str, finished: Finished) -> str:
         """Say how a program has failed. Clients read this, so it contains no path of this machine."""
         errors = finished.errors.decode(errors="replace").replace(str(self.source), "original")
-        last = "; ".join(re.sub(r" @ 0x\w+", "", errors).strip().splitlines()[-2:])
-        words = UNSAFE.sub("", last)[-300:]
+        lines = re.sub(r" @ 0x\w+", "", errors).strip().splitlines()
+        lines = [line for line in lines if not _CONSEQUENCE.search(line)] or lines
+        # The cause comes first, unless ffmpeg has reported damage before it.
+        del lines[1:-2]
+        words = "; ".join(UNSAFE.sub("", line)[:150] for line in lines)
         code = finished.code
         how = f"died ({signal.strsignal(-code)})" if code < 0 else f"failed with exit code {code}"
         return f"{program} {how}: {words}" if words else f"{program} {how}"

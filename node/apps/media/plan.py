@@ -22,6 +22,12 @@ LATE_S_MAX: Final = 0.045
 # the end of the shorter.
 LEAD_S_MAX: Final = 3.0
 
+# A picture has a variable frame rate if it exceeds its declared rate by more than this share.
+RATE_JITTER: Final = 0.15
+
+# `aresample` takes a smaller difference between samples and time stamps for jitter, and leaves it.
+DRIFT_S_MAX: Final = 0.1
+
 SOUND_NAME: Final = "a0.mp4"
 POSTER_NAME: Final = "poster.jpg"
 
@@ -32,13 +38,23 @@ _PACKAGE: Final = (
     *("-movflags", "+dash+global_sidx+delay_moov", "-fflags", "+bitexact", "-f", "mp4"),
 )
 _SOUND: Final = ("-c:a", "aac", "-b:a", "128k", "-ac", "2", "-ar", "48000", "-frag_duration", "4000000")
+_SOUND_PACKET_S: Final = 1024 / 48000
 _TONE_MAP: Final = (
     "setparams=color_primaries=bt2020:colorspace=bt2020nc,"  # zscale fails if a file does not name them
     "zscale=t=linear:npl=100,format=gbrpf32le,zscale=p=bt709,tonemap=hable:desat=0,"
     "zscale=t=bt709:m=bt709:r=tv"
 )
 _COPIED_PROFILES: Final = ("Constrained Baseline", "Baseline", "Main", "High")
-_MATRICES: Final = ("bt709", "bt470bg", "smpte170m", "smpte240m", "fcc", "bt2020nc")
+# The primaries and the transfer that usually go with each colour matrix.
+_MATRICES: Final = {
+    "bt709": ("bt709", "bt709"),
+    "bt470bg": ("smpte170m", "smpte170m"),
+    "smpte170m": ("smpte170m", "smpte170m"),
+    "smpte240m": ("smpte240m", "smpte240m"),
+    "fcc": ("smpte170m", "smpte170m"),
+    "bt2020nc": ("bt2020", "bt709"),
+}
+_NO_LABEL: Final = ("", "unknown", "reserved")
 _KILOBITS_BY_SHORT_SIDE: Final = {360: 700, 480: 1400, 720: 2800, 1080: 5000}
 
 
@@ -66,6 +82,8 @@ def may_copy(probe: ProbedFile) -> bool:
         and not (picture.is_interlaced or picture.is_hdr or picture.color_range == "pc" or probe.still)
         and all(side.rotation is None for side in picture.side_data_list)
         and ratio(picture.r_frame_rate) <= FRAMES_PER_S_MAX
+        and not _steady_rate(probe)  # the other rendition would repeat key frames
+        and picture.color_space != "reserved"
         and _sizes(picture)[:-1] == [(picture.width, picture.height)]
         and _has_close_key_frames(probe)
     )
@@ -99,15 +117,14 @@ def plan_steps(probe: ProbedFile, *, copy: bool, tone_map: bool, lead_s: float =
         for number, (width, height) in enumerate(_sizes(picture)):
             filters = [
                 *_fit(picture, width, height, tone_map=tone_map),
-                *_hold(picture, probe.still, max(-lead_s, 0)),
+                *_pace(picture, _steady_rate(probe), probe.still, max(-lead_s, 0)),
             ]
             is_copy = copy and number == 0
-            codec = ("-c:v", "copy") if is_copy else _x264(filters, min(width, height), key_frames)
+            codec = _copy(picture) if is_copy else _x264(filters, min(width, height), key_frames)
             arguments = ("-map", f"0:{picture.index}", *codec, "-min_frag_duration", "3000000")
             steps.append(PlannedFile(f"v{number}.mp4", width, height, arguments))
     if probe.sound is not None:
-        # Gaps become silence, because a player stops where one of its files has nothing.
-        fill = "aresample=async=1:first_pts=0"
+        fill = _fill_gaps(probe.sound.start_time - probe.start_s)
         if lead_s > 0:
             fill += f",apad=pad_dur={lead_s}"
         steps.append(PlannedFile(SOUND_NAME, 0, 0, ("-map", f"0:{probe.sound.index}", "-af", fill, *_SOUND)))
@@ -130,11 +147,31 @@ def encode_arguments(source: str, steps: Sequence[PlannedFile], duration_s_max: 
     ]
 
 
+def relabel_arguments(picture: ProbedStream | None, errors: bytes) -> list[str]:
+    """Return the input options for a second run, if ffmpeg has refused the picture's colour matrix.
+
+    Some phones label it as "reserved", which ffmpeg 7.1 refuses before any filter can correct it. The options
+    cannot be given at once, because releases before 7 do not know them.
+    """
+    if picture is None or picture.codec_name not in ("h264", "hevc") or b"Invalid color" not in errors:
+        return []
+    return [f"-bsf:{picture.index}", f"{picture.codec_name}_metadata=matrix_coefficients=2"]  # unspecified
+
+
+def is_out_of_step(packets: int, duration_s: float) -> bool:
+    """Return whether the packets of an encoded sound, played in a row, clearly miss its duration."""
+    return packets > 0 and abs(packets * _SOUND_PACKET_S - duration_s) > DRIFT_S_MAX
+
+
 def poster_arguments(source: str, duration_s: float) -> list[str]:
     """Return the arguments that save one frame as the preview image."""
     # Skip the beginning of the video, which is often black.
     reading = ("-nostdin", *INPUT_OPTIONS, "-ss", f"{duration_s / 10:.3f}", "-i", f"file:{source}")
-    return [*reading, "-frames:v", "1", "-q:v", "4", "-f", "image2", "-update", "1", POSTER_NAME]
+    colours = (
+        "-vf",
+        "format=rgb24,scale=out_color_matrix=bt601,format=yuvj420p",
+    )  # JPEG has only this matrix
+    return [*reading, *colours, "-frames:v", "1", "-q:v", "4", "-f", "image2", "-update", "1", POSTER_NAME]
 
 
 def _has_close_key_frames(probe: ProbedFile) -> bool:
@@ -143,6 +180,44 @@ def _has_close_key_frames(probe: ProbedFile) -> bool:
     if not keys or keys[0] < 0 or abs(keys[0] - probe.start_s) > LATE_S_MAX:
         return False
     return all(b - a <= KEY_FRAME_GAP_S_MAX for a, b in pairwise([*keys, probe.head[-1].time_s]))
+
+
+def _fill_gaps(start_s: float) -> str:
+    """Return the filters that put silence into the gaps of a sound, and before its start at `start_s`.
+
+    A player stops where one of its files has nothing.
+    """
+    # ffmpeg builds the filters anew when the channels or the sample rate change, so `first_pts=0` would pad
+    # from 0 each time. Instead, the very first frame of a late sound moves before 0. That opens a gap which
+    # is wide enough for `aresample` to fill, and `atrim` cuts the excess, with that frame.
+    is_late_start = f"eq(N,0)*between(T,0.001,{start_s + 0.1:.3f})"
+    return f"asetpts='if({is_late_start},-1/TB,PTS)',aresample=async=1,atrim=start=0"
+
+
+def _colour_labels(picture: ProbedStream) -> dict[str, str]:
+    """Return the result's colour matrix, and the other labels that the original lacks, by ffmpeg's names.
+
+    Without all three labels each player guesses, and differently for each rendition.
+    """
+    if picture.color_space in _MATRICES:
+        matrix = picture.color_space
+    elif picture.is_rgb or picture.height >= 720:  # Chromium guesses so when it plays the original
+        matrix = "bt709"
+    else:
+        matrix = "smpte170m"
+    primaries, transfer = _MATRICES[matrix]
+    labels = {"colorspace": matrix}
+    if picture.color_primaries in _NO_LABEL:
+        labels["color_primaries"] = primaries
+    if picture.color_transfer in _NO_LABEL:
+        labels["color_trc"] = transfer
+    return labels
+
+
+def _copy(picture: ProbedStream) -> tuple[str, ...]:
+    """Return the arguments that copy the track, and label its colours in the container."""
+    labels = [word for name, value in _colour_labels(picture).items() for word in (f"-{name}", value)]
+    return ("-c:v", "copy", *labels)
 
 
 def _fit(picture: ProbedStream, width: int, height: int, *, tone_map: bool) -> list[str]:
@@ -158,24 +233,48 @@ def _fit(picture: ProbedStream, width: int, height: int, *, tone_map: bool) -> l
         labels.append(f"setparams=range={picture.color_range}")
     if picture.color_space in _MATRICES:
         labels.append(f"setparams=colorspace={picture.color_space}")
-    elif any(letters in picture.pix_fmt for letters in ("rgb", "bgr", "gbr", "pal8")):
+    elif picture.is_rgb:
         scale += ":out_color_matrix=bt709,format=yuv420p,setparams=colorspace=bt709"
     filters = ["bwdif"] if picture.is_interlaced else []
     filters += [*labels, scale]
     if tone_map:
         filters.append(_TONE_MAP)
+    elif not picture.is_hdr:
+        filters += [f"setparams={name}={value}" for name, value in _colour_labels(picture).items()]
     return [*filters, "format=yuv420p", f"pad={width}:{height}:-1:-1:eval=frame", "setsar=1"]
 
 
-def _hold(picture: ProbedStream, still: tuple[float, float] | None, more_s: float) -> list[str]:
-    """Return the filters that show the last frame for its own time, and for `more_s` longer."""
+def _steady_rate(probe: ProbedFile) -> float | None:
+    """Return the constant frame rate that keeps the motion of a picture with a variable one, or else None.
+
+    ffmpeg would take the rate of the first frames or the average. Both are low in a quiet screen recording.
+    """
+    picture = probe.picture
+    if picture is None or picture.is_interlaced:
+        return None
+    first_rate = ratio(picture.r_frame_rate)
+    if probe.peak_rate <= min(first_rate, ratio(picture.avg_frame_rate)) * (1 + RATE_JITTER):
+        return None
+    # With a multiple, the slower frames stay evenly spaced.
+    factor = max(math.ceil(probe.peak_rate / first_rate - RATE_JITTER), 1)
+    return min(first_rate * factor, FRAMES_PER_S_MAX)
+
+
+def _pace(
+    picture: ProbedStream, rate: float | None, still: tuple[float, float] | None, more_s: float
+) -> list[str]:
+    """Return the filters that set any `rate`, and show the last frame for its time and `more_s` longer."""
     if still is None:
-        return [f"tpad=stop_mode=clone:stop_duration={more_s}"] if more_s > 0 else []
+        filters = [f"fps={rate}"] if rate else []
+        if more_s > 0:
+            filters.append(f"tpad=stop_mode=clone:stop_duration={more_s}")
+        return filters
+    rate = rate or min(ratio(picture.r_frame_rate), FRAMES_PER_S_MAX)
     from_s, until_s = still[0], still[1] + more_s
     # Depending on codec and release, `tpad` begins one frame after the last or after its whole duration.
     # `fps` fills the gap, and `trim` cuts the excess.
     padding = f"tpad=stop_mode=clone:stop_duration={until_s - from_s:.3f}"
-    return [padding, f"fps={min(ratio(picture.r_frame_rate), FRAMES_PER_S_MAX)}", f"trim=end={until_s:.3f}"]
+    return [padding, f"fps={rate}", f"trim=end={until_s:.3f}"]
 
 
 def _sizes(picture: ProbedStream) -> list[tuple[int, int]]:

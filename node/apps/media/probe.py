@@ -1,5 +1,6 @@
 """Ask ffprobe what a file holds, and choose the picture and the sound that should play."""
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -26,6 +27,7 @@ INPUT_OPTIONS: Final = (
 
 _AVI_UNKNOWN_FRAMES: Final = 2**30  # what ffmpeg declares when it writes into a pipe
 _TAIL_PACKETS: Final = 64  # more than any codec reorders
+_MOTION_FRAMES: Final = 15  # a frame rate is measured over this many, which evens out jitter
 
 
 class EncodeError(Exception):
@@ -53,9 +55,11 @@ class ProbedStream(msgspec.Struct, frozen=True):
     field_order: str = "progressive"
     color_range: str = ""
     color_space: str = ""
+    color_primaries: str = ""
     color_transfer: str = ""
     sample_aspect_ratio: str = "1:1"
     r_frame_rate: str = "1/1"
+    avg_frame_rate: str = "0/0"
     time_base: str = "1/1"
     start_time: float = 0.0
     duration: float = 0.0
@@ -72,6 +76,10 @@ class ProbedStream(msgspec.Struct, frozen=True):
     def is_hdr(self) -> bool:
         """PQ or HLG, which look pale on most screens without tone mapping."""
         return self.color_transfer in ("smpte2084", "arib-std-b67")
+
+    @property
+    def is_rgb(self) -> bool:
+        return any(letters in self.pix_fmt for letters in ("rgb", "bgr", "gbr", "pal8"))
 
     @property
     def is_interlaced(self) -> bool:
@@ -128,6 +136,7 @@ class ProbedFile(NamedTuple):
         duration_s: 0 if the file stores none, as in videos that a browser has recorded.
         head: the packets of the picture's first `HEAD_S`.
         still: from when until when the last frame stays, counted from `start_s`, if that is long.
+        peak_rate: the frames a second where the picture moves fastest, or 0 if that is unknown.
     """
 
     format: str
@@ -137,6 +146,7 @@ class ProbedFile(NamedTuple):
     sound: ProbedStream | None
     head: Sequence[Packet] = ()
     still: tuple[float, float] | None = None
+    peak_rate: float = 0.0
 
     @property
     def blind_s(self) -> float:
@@ -167,10 +177,10 @@ def packet_arguments(source: str, track: ProbedStream, *, whole: bool) -> list[s
     return [*INPUT_OPTIONS, *listing, *interval, "-of", "csv", f"file:{source}"]
 
 
-def read_packets(output: bytes, *, whole: bool) -> Packets:
-    """Parse the output for `packet_arguments`. Of a whole track only the end is kept."""
+def read_packets(output: bytes) -> Packets:
+    """Parse the output for `packet_arguments`, whose beginning may be cut off."""
     timed, total = list[Packet](), 0
-    for line in output.rsplit(None, _TAIL_PACKETS)[-_TAIL_PACKETS:] if whole else output.split():
+    for line in output.split():
         with suppress(ValueError):
             match line.split(b","):
                 case [b"packet", time_s, duration_s, flags, *_]:
@@ -183,13 +193,27 @@ def read_packets(output: bytes, *, whole: bool) -> Packets:
     return Packets(timed, total)
 
 
+def peak_rate(packets: Packets) -> float:
+    """Return the highest number of frames a second among these packets, or 0 if they are too few."""
+    times_s = sorted({packet.time_s for packet in packets.timed})
+    spans = zip(times_s, times_s[_MOTION_FRAMES:], strict=False)
+    return max((_MOTION_FRAMES / (last_s - first_s) for first_s, last_s in spans), default=0.0)
+
+
 def sound_arguments(source: str, track: ProbedStream) -> list[str]:
     """Return the arguments with which ffprobe decodes the beginning of a sound track.
 
-    It prints a line `packet,…` for what it reads, and a line `frame,…` for what it can decode.
+    It prints a line `packet,…` for what it reads, and a line `frame,TIME` for what it can decode.
     """
-    listing = ("-select_streams", str(track.index), "-show_entries", "packet=size:frame=nb_samples")
+    entries = "packet=size:frame=best_effort_timestamp_time"
+    listing = ("-select_streams", str(track.index), "-show_entries", entries)
     return [*INPUT_OPTIONS, *listing, "-read_intervals", "%+#100", "-of", "csv", f"file:{source}"]
+
+
+def with_true_start(track: ProbedStream, output: bytes) -> ProbedStream:
+    """Take a sound's start from the output for `sound_arguments`. The headers miss a very late one."""
+    first = re.search(rb"frame,(-?\d+\.\d+)", output)
+    return msgspec.structs.replace(track, start_time=float(first[1])) if first else track
 
 
 def describe(contents: Contents, picture: ProbedStream | None, sound: ProbedStream | None) -> ProbedFile:
@@ -211,7 +235,7 @@ def last_still(contents: Contents, probe: ProbedFile, tail: Packets) -> tuple[fl
     """
     if probe.picture is None or not tail.timed:
         return None
-    last = max(tail.timed)
+    last = max(tail.timed[-_TAIL_PACKETS:])
     end_s = last.time_s + last.duration_s
     # If frames are reordered, only the track's duration tells. It can be trusted if no frame is missing.
     if probe.format == "mov" and 0 < probe.picture.nb_frames <= tail.total:

@@ -11,7 +11,7 @@ import trio
 from node.apps.media.mp4_index import read_index
 from node.apps.media.process import KEPT_ERROR_BYTES, run_limited
 from node.apps.media.programs import Programs, find_programs
-from tests.clips import clip, is_running, needs_ffmpeg, no_film, script
+from tests.clips import H264, Kind, clip, ffmpeg_after, is_running, make, needs_ffmpeg, no_film, script
 from tests.mounts import mounted
 from tests.node.apps.media.encoders import encoder, failure
 from tests.processes import wait_until
@@ -74,6 +74,10 @@ def test_a_video_is_too_long_even_if_it_does_not_say_so(tmp_path: Path, name: st
     ("ffmpeg", "words"),
     [
         ("echo $* | grep -o 'file:[^ ]*' >&2; exit 3", "failed with exit code 3: file:original"),
+        (
+            r"printf '%s\n' cause b c d 'Terminating thread' 'Nothing was written' >&2; exit 234",
+            "failed with exit code 234: cause; c; d",
+        ),
         ("kill -SEGV $$", "died (Segmentation fault)"),
         ("exit 0", "failed with exit code 0"),
         ("echo garbage >a0.mp4; echo progress=end", "unusable a0.mp4"),
@@ -84,6 +88,19 @@ def test_a_failure_is_described_and_may_be_tried_again(tmp_path: Path, ffmpeg: s
     error = failure(encoder(tmp_path, ffmpeg=ffmpeg))
     assert words in str(error)
     assert error.code == "encoder-failed"
+
+
+@needs_ffmpeg
+@pytest.mark.heavy
+def test_a_colour_matrix_that_ffmpeg_refuses_is_relabelled(tmp_path):
+    """The script acts like ffmpeg 7.1, and hides the option from a release that does not know it."""
+    option = "-bsf:0 h264_metadata=matrix_coefficients=2"
+    refuse = "echo Invalid color space >&2; exit 234"
+    commands = f'case "$*" in "{option} "*) shift 2;; *libx264*) {refuse};; esac'
+    kind = Kind(f"{H264} -an -bsf:v h264_metadata=matrix_coefficients=3", seconds=1)
+    made = encoder(tmp_path, make("a.mp4", kind))
+    made.programs = find_programs(ffmpeg_after(tmp_path, commands))
+    assert trio.run(made.run).duration_s == 1
 
 
 def test_an_encoder_cannot_write_more_than_all_files_may_take(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ import trio
 from node.apps.media.mp4_index import read_index
 from tests.clips import H264, needs_ffmpeg
 from tests.node.apps.media.encoders import encoder, failure
+from tests.node.apps.media.viewing import beeps, differences, stripes
 
 pytestmark = needs_ffmpeg
 
@@ -85,6 +86,31 @@ def with_long_last_frame(original, seconds):
     for box in (b"stts", b"stbl", b"minf", b"mdia", b"trak", b"moov"):
         add(data.rindex(box) - 4, 8)
     return bytes(data)
+
+
+def test_the_sound_stays_in_step_when_its_format_changes(make, encode, out, tmp_path):
+    """The first part's sound begins late, and the second's ends early."""
+    sounds = (f"-itsoffset 0.2 {beeps(0.8)} -ac 2", f"{beeps(0.75)} -ac 6", f"{beeps(1, rate=44100)} -ac 2")
+    parts = [
+        make("a.ts", f"{stripes(1)} {sound} {H264} -c:a ac3 -output_ts_offset {at}")
+        for at, sound in enumerate(sounds, 1)
+    ]
+    assert differences(tmp_path / "source", out, encode(b"".join(parts))) == []
+
+
+QUIET_START = stripes(5, rate=30, times="if(lt(N,120),3*N,240+N)")
+
+
+@pytest.mark.parametrize(
+    ("name", "arguments"),
+    [
+        row("quiet-start.mp4", f"{QUIET_START} -fps_mode passthrough {H264}"),
+        row("unlabelled-720p.mp4", f"{stripes(1, rate=2, size='720x720', matrix='bt709')} {H264}"),
+    ],
+    ids=["quiet start", "unlabelled 720p"],
+)
+def test_motion_and_colours_match_the_original(make, encode, out, tmp_path, name, arguments):
+    assert differences(tmp_path / "source", out, encode(make(name, arguments))) == []
 
 
 @pytest.mark.heavy

@@ -90,7 +90,7 @@ def test_which_pictures_are_not_decoded(more: dict[str, Any]) -> None:
 )
 def test_video_is_copied_only_with_close_key_frames(frames: bytes, are_close: bool) -> None:
     listing = b"".join(b"packet,%s\n" % line.replace(b",", b",N/A,") for line in frames.split())
-    assert plan.may_copy(probe()._replace(head=read_packets(listing, whole=False).timed)) is are_close
+    assert plan.may_copy(probe()._replace(head=read_packets(listing).timed)) is are_close
 
 
 @pytest.mark.parametrize(("version", "times"), [(0, "II"), (1, "QQ")])
