@@ -4,6 +4,7 @@ import re
 import shutil
 import subprocess
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 from playwright.sync_api import Browser, Route, expect
@@ -77,6 +78,39 @@ def test_a_dropped_file_survives_a_break_and_can_be_cancelled(open_tab: OpenTab)
         tab.troubles = [trouble for trouble in tab.troubles if "status of 413" not in trouble]
 
 
+def test_uploads_wait_during_a_break_unless_they_are_cancelled_or_unreadable(open_tab, tmp_path):
+    paths = [
+        tmp_path / name for name in ("cancelled", "removed", "removed-in-queue", "begun.jpg", "queued.jpg")
+    ]
+    for path in paths:
+        path.write_text(path.name)
+    with single() as node:
+        tab = open_tab(node)
+        tab.console_counts = False
+        results = tab.page.locator(".upload .result")
+        tab.page.route("**/v1/uploads?*", lambda route: route.fulfill(status=502))
+        tab.page.set_input_files("#files-input", paths[:3])
+        says(tab, "Waiting to continue: the node answered 502")
+        tab.page.get_by_role("button", name="Cancel cancelled").click()
+        says(tab, "Waiting to continue")
+        paths[1].unlink()
+        paths[2].unlink()
+        tab.page.unroute("**/v1/uploads?*")
+        expect(results).to_have_text(["The browser cannot read this."] * 2)
+
+        tab.page.route("**/v1/uploads/*", lambda route: route.abort("connectionreset"))
+        tab.page.set_input_files("#files-input", paths[3:])
+        says(tab, "Waiting to continue: the node does not answer")
+        assert node.records == 0
+        node.kill()  # without a data directory, it forgets the upload that has begun
+        tab.page.unroute("**/v1/uploads/*")
+        node.start().wait_ready()
+        expect(results.filter(has_text="on 1/1 node")).to_have_count(2)
+        stored = [node.ask("GET", f"/v1/files/{record['id']}").body for record in node.listing()]
+        assert sorted(stored) == [b"begun.jpg", b"queued.jpg"]
+        tab.close()
+
+
 def test_files_go_into_the_open_topic_and_no_picture_replaces_another(
     open_tab: OpenTab, tmp_path: Path
 ) -> None:
@@ -94,16 +128,13 @@ def test_files_go_into_the_open_topic_and_no_picture_replaces_another(
             tab.page.locator(".upload button").dispatch_event("click")
             return {record["id"] for record in node.listing()} - before
 
-        assert choose("IMG_1.jpg", b"one") == {"photos/IMG_1.jpg"}
-        (second,) = choose("IMG_1.jpg", b"two")
-        assert re.fullmatch(r"photos/IMG_1-\w{8}\.jpg", second)
-        assert choose("IMG_1.jpg", b"one") == choose("IMG_1.jpg", b"two") == set()
-        kept = [node.ask("GET", f"/v1/files/{id}").body for id in ("photos/IMG_1.jpg", second)]
-        assert kept == [b"one", b"two"]
-        # An inbox outlasts the record, so this name must differ even from those that have expired.
-        (camera,) = choose("image.jpg", b"three")
-        assert re.fullmatch(r"photos/image-\w{8}\.jpg", camera)
-        assert choose("image.jpg", b"three") == set()
+        # An inbox outlasts the record, so even the first of a name needs a mark.
+        pictures = [bytes(MIB) + middle + bytes(MIB) for middle in (b"one", b"two")]
+        for picture in pictures:
+            (id,) = choose("IMG (1).jpg", picture)
+            assert re.fullmatch(r"photos/IMG \(1\)-\w{8}\.jpg", id)
+            assert node.ask("GET", f"/v1/files/{quote(id)}").body == picture
+        assert [choose("IMG (1).jpg", picture) for picture in pictures] == [set(), set()]
         (tmp_path / "trip").mkdir()
         (tmp_path / "trip" / "a.jpg").write_bytes(b"five")
         tab.page.set_input_files("#folder-input", tmp_path / "trip")
@@ -132,15 +163,18 @@ def test_a_video_seeks_on_a_node_that_lacks_most_of_it(open_tab: OpenTab, tmp_pa
         first, second = c.start(2)
         put(first, "f.mp4?encode=no", film)
         tab = open_tab(second)
+        expect(tab.page.locator("#videos li")).to_contain_text("Not encoded.")
+        with tab.page.expect_popup() as opened:
+            tab.page.get_by_role("link", name="Play f.mp4").click()
         seek = """async (video) => {
             const event = (name) => new Promise((ok, fail) => { video[name] = ok; video.onerror = fail; });
-            video.preload = "metadata";
-            await event("onloadedmetadata");
+            if (!video.readyState) await event("onloadedmetadata");
+            video.pause();
             video.currentTime = 55;
             await event("onseeked");
             return [video.currentTime, video.videoWidth, video.readyState >= video.HAVE_CURRENT_DATA];
         }"""
-        assert tab.row("f.mp4").locator("video").evaluate(seek) == [55, 640, True]
+        assert opened.value.locator("video").evaluate(seek) == [55, 640, True]
         assert copy_on(second, "f.mp4")["state"] == "fetching"
         tab.close()
 

@@ -143,6 +143,9 @@ def test_the_panel_cancels_and_retries(cinema: Cinema, open_tab: OpenTab) -> Non
     cinema.gate.hold.unlink()
     row.get_by_role("button", name="Retry").click()
     expect(row).to_contain_text("Ready: 90p", timeout=WAIT_MS)
+    link = dashboard.page.get_by_role("link", name="Play <b>.mp4")
+    link.scroll_into_view_if_needed()
+    expect(link.locator("img")).to_have_js_property("naturalWidth", 160)
 
 
 def test_a_film_plays_on_a_node_that_needs_a_token(browser: Browser, cinema: Cinema) -> None:

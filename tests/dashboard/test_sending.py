@@ -97,25 +97,26 @@ def test_a_chosen_folder_reaches_all_nodes_and_only_changes_are_new(demo, open_t
     tab.wait_rows("chosen/b.txt", 1)
 
 
-def test_a_folder_that_breaks_off_says_what_is_missing(demo, open_tab, tmp_path):
-    tab, held = open_tab(demo.nodes[0]), []
+def test_a_folder_waits_during_a_break_and_says_what_is_missing_if_cancelled(demo, open_tab, tmp_path):
+    tab = open_tab(demo.nodes[0])
     tab.node_goes = True
-    for name, why in (("broken", "The node did not answer"), ("cancelled", "Cancelled")):
-        root = folder(tmp_path / name, {"a": b"a", "b": b"b", "c": b"c"})
-        tab.page.route(re.compile(f"id={name}%2Fb"), lambda route: held.append(route))
-        drag(tab, root)
-        while not held:
-            tab.page.wait_for_timeout(20)
-        if name == "cancelled":
-            tab.page.get_by_role("button", name="Cancel cancelled/").click()
-            held.pop().continue_()
-        else:
-            held.pop().abort("connectionreset")
-        says(tab, "2 not sent")
-        says(tab, "1 of 3 files")
-        report = tab.page.locator(".left-out").first
-        assert report.locator("dd").all_inner_texts() == [f"{name}/b", f"{name}/c"]
-        expect(report).to_contain_text(why)
+
+    def break_at_the_second_file(name):
+        tab.page.route(re.compile(f"id={name}%2Fb"), lambda route: route.abort("connectionreset"))
+        drag(tab, folder(tmp_path / name, {"a": b"a", "b": b"b", "c": b"c"}))
+        says(tab, "Waiting to continue")
+
+    break_at_the_second_file("broken")
+    tab.page.unroute_all()
+    says(tab, "3 files (3 bytes) on 3/3 nodes.")
+
+    break_at_the_second_file("cancelled")
+    tab.page.get_by_role("button", name="Cancel cancelled/").click()
+    says(tab, "2 not sent")
+    says(tab, "1 of 3 files")
+    report = tab.page.locator(".left-out").first
+    assert report.locator("dd").all_inner_texts() == ["cancelled/b", "cancelled/c"]
+    expect(report).to_contain_text("Cancelled")
 
 
 def test_a_pasted_picture_is_sent_and_pasted_text_is_not(demo, open_tab):

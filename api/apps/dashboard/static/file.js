@@ -1,5 +1,4 @@
-// Shows a file in the row of its record: a link to save it, and the picture or a player if browsers can show
-// it.
+// Shows a file in the row of its record: a link to save it, and the picture, the sound or a video's poster.
 
 import { bytes, visible } from "./format.js";
 
@@ -32,11 +31,7 @@ export function fileView(id, file) {
     make("a", { href: filePath(id), download: "", textContent: visible(file.name) }),
     make("span", { className: "muted", textContent: ` · ${bytes(file.size)} · ${visible(file.type)}` }),
   );
-  if (file.type.startsWith("video/"))
-    view.append(
-      " · ",
-      make("a", { href: `/play/${encodeURIComponent(id)}?exact=1`, textContent: "Open the player" }),
-    );
+  if (file.type.startsWith("video/")) view.append(playerLink(id, file));
   const shown = preview(filePath(id), file);
   shown?.addEventListener("error", () =>
     shown.replaceWith(make("p", { className: "muted", textContent: "This file cannot be shown here." })),
@@ -56,12 +51,24 @@ export function linkView({ attach = "", filename = "" } = {}) {
   return view;
 }
 
+/** Return the link into which videos.js puts the poster. It opens a new tab, so that uploads go on. */
+function playerLink(id, { name }) {
+  const link = make("a", {
+    className: "poster",
+    href: `/play/${encodeURIComponent(id)}?exact=1`,
+    target: "_blank",
+    ariaLabel: `Play ${visible(name)}`,
+  });
+  link.dataset.video = id;
+  link.append(make("span", { textContent: "Play" }));
+  return link;
+}
+
 function preview(src, { name, size, type }) {
   if (PICTURES.test(type) && size <= PICTURE_BYTES_MAX)
     return make("img", { loading: "lazy", draggable: false, alt: `Preview of ${visible(name)}`, src });
-  const [kind] = type.split("/");
-  return kind === "audio" || kind === "video"
-    ? make(kind, { controls: true, preload: "none", ariaLabel: visible(name), src })
+  return type.startsWith("audio/")
+    ? make("audio", { controls: true, preload: "none", ariaLabel: visible(name), src })
     : null;
 }
 

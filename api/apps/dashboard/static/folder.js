@@ -33,7 +33,6 @@ export class FolderView extends TransferView {
     const entries = await this.folder.list(this.stop.signal);
     const files = entries.filter(({ file }) => file);
     this.isSending = true;
-    this.say("", `Uploading ${plural(files.length, "file")} …`, "Cancel");
     await this.#upload(files);
     this.isSending = false;
     const [sent, left] = [files.filter(({ id }) => id), entries.filter(({ why }) => why)];
@@ -61,6 +60,11 @@ export class FolderView extends TransferView {
   async #upload(files) {
     const [{ signal }, all] = [this.stop, weight(files)];
     let [done, ended] = [0, ""];
+    const onProgress = (sent) => {
+      this.say("", `Uploading ${plural(files.length, "file")} …`, "Cancel");
+      this.progress((done + sent) / all);
+    };
+    const onWait = (words) => this.say("partial", words, "Cancel");
     for (const entry of files) {
       if (signal.aborted) ended = "Cancelled.";
       entry.why =
@@ -70,19 +74,13 @@ export class FolderView extends TransferView {
           : "");
       if (entry.why) continue;
       try {
-        entry.id = await upload(
-          entry.file,
-          () => this.#nameOf(entry.path),
-          signal,
-          (sent) => this.progress((done + sent) / all),
-        );
+        onProgress(0);
+        entry.id = await upload(entry.file, () => this.#nameOf(entry.path), { signal, onProgress, onWait });
         this.progress((done += weight([entry])) / all);
       } catch (error) {
         if (error instanceof Refusal) entry.why = error.message;
-        else
-          entry.why = `${signal.aborted ? "Cancelled" : "The node did not answer"}, so this may or may not be stored.`;
+        else entry.why = `${signal.aborted ? "Cancelled" : error}, so this may or may not be stored.`;
         if (error instanceof Error && error.cause === NO_LOGIN) ended = error.message;
-        else if (!(error instanceof Refusal)) ended = "The node did not answer. Send the folder again.";
       }
     }
   }

@@ -7,7 +7,7 @@ export const qualityName = ({ width, height }) => `${Math.min(width, height)}p`;
 
 export const sentence = (text) => (text ? `${text[0].toUpperCase()}${visible(text.slice(1))}.` : "");
 
-export function jobWords({ state, node = "", left_s: leftS, qualities = [], detail }) {
+export function jobWords({ state, node = "", left_s: leftS, qualities = [], tries = [], detail }) {
   const words = {
     waiting: "Waiting for a node to encode it.",
     encoding: `Encoding on ${visible(node)}${leftS ? `, about ${duration(leftS * 1000)} left` : ""}.`,
@@ -15,7 +15,7 @@ export function jobWords({ state, node = "", left_s: leftS, qualities = [], deta
       ? `Ready: ${qualities.map(qualityName).join(" and ")}.`
       : "Ready. It has only sound.",
     dead: "Encoding has failed.",
-    cancelled: "Encoding was cancelled.",
+    cancelled: tries.length ? "Encoding was cancelled." : "Not encoded.",
     off: "This cluster encodes no videos.",
   }[state];
   const error = state === "encoding" || state === "cancelled" ? "" : detail; // it belongs to an earlier try

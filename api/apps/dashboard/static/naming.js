@@ -1,13 +1,14 @@
 // The ids under which the page sends files.
 
 import { inReach, may } from "./session.js";
+import { read } from "./tus.js";
 
 /** Browsers give no type to formats that they do not know. */
-const PICTURE_NAME = /\.(jpe?g|png|gif|webp|avif|hei[cf]|tiff?|dng|mov|mp4)$/i;
-/** What a phone's browser calls everything that comes from the camera. */
-const CAMERA_NAME = /^(image|video|capturedvideo)\.\w+$/i;
-/** How much of each end of a file goes into its mark. */
-const SAMPLE_BYTES = 1024 * 1024;
+const PICTURE_NAME = /\.(jpe?g|jxl|png|gif|bmp|webp|avif|hei[cf]|hif|tiff?)$/i;
+const RAW_PICTURE_NAME = /\.(dng|cr[23w]|nef|nrw|arw|raf|orf|rw2|pef|srw)$/i;
+const VIDEO_NAME = /\.(mov|mp4|m4v|mkv|webm|avi|3gp|m2?ts|mpe?g|wmv|flv|vob)$/i;
+/** How much of a file is in memory while its mark is computed. */
+const READ_BYTES = 4 * 1024 * 1024;
 
 /** The prefix that the records are filtered by, up to its last slash. The feed keeps it in the address. */
 export const openTopic = () =>
@@ -17,34 +18,45 @@ export const openTopic = () =>
 export const placed = (topic, name) => (may("post", topic + name) ? topic + name : inReach(name));
 
 /** Another picture or film under a known name is rarely a new version of the first. */
-export const isPicture = ({ type, name }) => /^(image|video)\//.test(type) || PICTURE_NAME.test(name);
+export const isPicture = ({ type, name }) =>
+  /^(image|video)\//.test(type) ||
+  [PICTURE_NAME, RAW_PICTURE_NAME, VIDEO_NAME].some((pattern) => pattern.test(name));
 
 /**
  * Yield the names to try until the node takes one. All but the last are the same each time, so a file that is
  * sent twice stays one.
  *
- * A camera's name is never used as it is: it is free again when its file has expired, and an inbox would then
+ * A picture's name is never used as it is: it is free again when its file has expired, and an inbox would then
  * replace its copy.
  */
-export async function* namesFor(file) {
+export async function* namesFor(file, signal) {
   const name = file.name.replace(/^\.+/, "");
-  if (name && !CAMERA_NAME.test(name)) yield name;
+  if (name && !isPicture(file)) yield name;
   const ending = /\.\w{1,10}$/.exec(name)?.[0] ?? "";
-  const stem = [...name.slice(0, name.length - ending.length).replace(/[^\p{L}\p{M}\p{N}_.]+/gu, "-")]
-    .slice(0, 40)
-    .join("");
-  const marked = (mark) => `${stem}-${mark.toString(16).padStart(8, "0")}${ending}`;
-  yield marked(await markOf(file));
-  yield marked(crypto.getRandomValues(new Uint32Array(1))[0]);
+  const stem = name.slice(0, name.length - ending.length);
+  const safeStem = [...stem.replace(/[^\p{L}\p{M}\p{N}_.]+/gu, "-")].slice(0, 40).join("");
+  const suffix = (mark) => `-${mark.toString(16).padStart(8, "0")}${ending}`;
+  const mark = await markOf(file, signal);
+  if (isPicture(file) && stem !== safeStem) yield stem + suffix(mark);
+  yield safeStem + suffix(mark);
+  yield safeStem + suffix(crypto.getRandomValues(new Uint32Array(1))[0]);
 }
 
 /**
- * FNV-1a, because a page without HTTPS has no `crypto.subtle`. A collision loses nothing: the node compares
- * all bytes.
+ * Hash all bytes, since a retouched picture may differ only in its middle. The hash is FNV-1a, because a page
+ * without HTTPS has no `crypto.subtle`.
  */
-async function markOf(file) {
-  const sample = new Blob([String(file.size), file.slice(0, SAMPLE_BYTES), file.slice(-SAMPLE_BYTES)]);
-  // The upload reports an unreadable file.
-  const bytes = await sample.arrayBuffer().catch(() => new ArrayBuffer(0));
-  return new Uint8Array(bytes).reduce((hash, byte) => Math.imul(hash ^ byte, 0x01000193), 0x811c9dc5) >>> 0;
+async function markOf(file, signal) {
+  let hash = 0x811c9dc5;
+  for (let offset = 0; offset < file.size; offset += READ_BYTES) {
+    signal.throwIfAborted();
+    hash = fnv1a(hash, await read(file, offset, READ_BYTES));
+  }
+  return hash >>> 0;
+}
+
+function fnv1a(before, bytes) {
+  let hash = before | 0;
+  for (let at = 0; at < bytes.length; at += 1) hash = Math.imul(hash ^ bytes[at], 0x01000193);
+  return hash;
 }

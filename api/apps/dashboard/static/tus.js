@@ -1,15 +1,21 @@
-// Uploads one file with tus 1.0. After a break, the upload continues where it stopped.
+// Uploads one file with tus 1.0. During a break the upload waits, and then continues where it stopped.
 
 import { UNREADABLE } from "./picked.js";
-import { logIn, may, send, session } from "./session.js";
+import { PAGE, logIn, may, send, session } from "./session.js";
 
+const TUS = { "tus-resumable": "1.0.0" };
 /** `fetch` reports no upload progress. So the file goes in slices, and each should take about this long. */
 const SLICE_MS = 500;
 const SLICE_BYTES = { least: 256 * 1024, most: 32 * 1024 * 1024 };
-/** One a second: long enough for a node to restart. */
-const RETRIES = 30;
+const RETRY_MS = 1000;
+/** A request is repeated after this long. The smallest slice needs 33 s at 64 kbit/s. */
+const SILENCE_MS = 75_000;
+const WAIT_STATUSES = [408, 429, 502, 503, 504];
 
-/** An error response. The message is the node's reason, and `cause` its error code. */
+/** A failure that may pass, so the upload waits. */
+class Break extends Error {}
+
+/** A failure that ends the upload. The message is the reason, and `cause` any error code of the node. */
 export class Refusal extends Error {}
 
 export const NO_LOGIN = "no-login";
@@ -17,25 +23,64 @@ const noLogin = () => new Refusal("Log in to send files.", { cause: NO_LOGIN });
 
 export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
+/** Resolves to some bytes of a file. Throws a Refusal if it was changed or removed after it was chosen. */
+export async function read(file, offset, length) {
+  // A removed file can have the size 0, and an empty slice of it would be readable.
+  const part = file.size ? file.slice(offset, offset + length) : file;
+  try {
+    return new Uint8Array(await part.arrayBuffer());
+  } catch {
+    throw new Refusal(UNREADABLE);
+  }
+}
+
 /**
  * Upload a file, and ask all nodes to fetch it. Resolves to its id. Other bytes under a known name are its
  * next version, or without `replaces` are refused.
  *
  * @param {() => string} name called after any login, which may limit the ids. If empty, the node makes an id.
- * @param {(bytes: number) => void} onProgress called with the number of bytes that the node has
+ * @param {object} options
+ * @param {AbortSignal} options.signal
+ * @param {(bytes: number) => void} options.onProgress called with the number of bytes that the node has
+ * @param {(words: string) => void} options.onWait called with what to tell the user until the next progress
+ * @param {boolean} [options.replaces]
  */
-export async function upload(file, name, signal, onProgress, { replaces = true } = {}) {
-  await file
-    .slice(0, 1)
-    .arrayBuffer()
-    .catch(() => {
-      throw new Refusal(UNREADABLE);
-    });
-  const path = await create(file, name, signal, onProgress, replaces);
-  return decodeURIComponent(new URL(String(path), location.href).pathname.slice("/v1/files/".length));
+export async function upload(file, name, { signal, onProgress, onWait, replaces = true }) {
+  await read(file, 0, 1);
+  let path = "";
+  for (;;) {
+    try {
+      let state = path ? await resume(path, signal) : null;
+      if (!state) {
+        state = await create(file, name, signal, replaces);
+        path = String(state.get("location"));
+      }
+      const stored = await sendSlices(file, path, state, signal, onProgress);
+      return decodeURIComponent(new URL(stored, location.href).pathname.slice("/v1/files/".length));
+    } catch (error) {
+      if (signal.aborted || !(error instanceof Break)) {
+        // Deleting it frees its room at once. That is not worth asking for a login.
+        if (path) fetch(path, { method: "DELETE", headers: { ...TUS, ...PAGE } }).catch(() => {});
+        throw error;
+      }
+      onWait(`Waiting to continue: ${error.message} …`);
+      await pause(RETRY_MS);
+    }
+  }
 }
 
-async function create(file, name, signal, onProgress, replaces) {
+/** Resolves to the headers with an upload's state, or to null if the node has lost it, as in a restart. */
+async function resume(path, signal) {
+  try {
+    // The answer to HEAD would lack the reason of a refusal.
+    return await ask("GET", path, signal);
+  } catch (error) {
+    if (error instanceof Refusal && error.cause === "not-found") return null;
+    throw error;
+  }
+}
+
+async function create(file, name, signal, replaces) {
   if (!session.kind && !session.post.length && !(await logIn())) throw noLogin();
   const id = name();
   // A version of `alerts/cam` gets an id in the topic `alerts`, which a token for `alerts/cam*` may not post.
@@ -51,58 +96,62 @@ async function create(file, name, signal, onProgress, replaces) {
   const metadata = about.map(
     ([key, text]) => `${key} ${btoa(String.fromCharCode(...new TextEncoder().encode(text)))}`,
   );
-  const begun = await ask("POST", `/v1/uploads?${query}`, {
+  return ask("POST", `/v1/uploads?${query}`, signal, {
     "upload-length": file.size,
     "upload-metadata": metadata.join(),
   });
-  try {
-    return (
-      begun.get("content-location") ?? (await sendSlices(file, begun.get("location"), signal, onProgress))
-    );
-  } catch (error) {
-    // Deleting it frees the reservation at once.
-    if (!(error instanceof Refusal)) ask("DELETE", begun.get("location")).catch(() => {});
-    throw error;
-  }
 }
 
-async function sendSlices(file, path, signal, onProgress) {
-  let [offset, size, failures] = [0, SLICE_BYTES.least, 0];
-  for (;;) {
+/** Send what the node lacks according to the headers `state`. Resolves to the path of the stored file. */
+async function sendSlices(file, path, state, signal, onProgress) {
+  let size = SLICE_BYTES.least;
+  while (!state.has("content-location")) {
+    const offset = Number(state.get("upload-offset"));
+    const began = performance.now();
+    const headers = { "upload-offset": offset, "content-type": "application/offset+octet-stream" };
     try {
-      if (failures) offset = Number((await ask("HEAD", path, {}, { signal })).get("upload-offset"));
-      const began = performance.now();
-      const headers = { "upload-offset": offset, "content-type": "application/offset+octet-stream" };
-      const answer = await ask("PATCH", path, headers, { body: file.slice(offset, offset + size), signal });
-      [offset, failures] = [Number(answer.get("upload-offset")), 0];
-      onProgress(offset);
-      if (answer.has("content-location")) return answer.get("content-location");
-      size =
-        performance.now() - began < SLICE_MS
-          ? Math.min(size * 2, SLICE_BYTES.most)
-          : Math.max(size / 2, SLICE_BYTES.least);
+      state = await ask("PATCH", path, signal, headers, file.slice(offset, offset + size));
     } catch (error) {
-      failures += 1;
-      if (error instanceof Refusal || signal.aborted || failures > RETRIES) throw error;
-      await pause(1000);
+      // `fetch` fails in the same way for an unreadable file as for a broken connection.
+      await read(file, offset, size);
+      throw error;
     }
+    onProgress(Number(state.get("upload-offset")));
+    size =
+      performance.now() - began < SLICE_MS
+        ? Math.min(size * 2, SLICE_BYTES.most)
+        : Math.max(size / 2, SLICE_BYTES.least);
   }
+  return state.get("content-location");
 }
 
-async function ask(method, path, headers = {}, options = {}) {
-  const sent = await send(
-    path,
-    { method, headers: { "tus-resumable": "1.0.0", ...headers }, ...options },
-    () => {},
-  );
+/** Send one request. Resolves to the headers of a success, and else throws a Break or a Refusal. */
+async function ask(method, path, signal, headers = {}, body) {
+  signal.throwIfAborted();
+  // Safari has `AbortSignal.any` only from 17.4 on.
+  const request = new AbortController();
+  const abort = () => request.abort();
+  const timer = setTimeout(abort, SILENCE_MS);
+  signal.addEventListener("abort", abort);
+  let sent;
+  try {
+    sent = await send(
+      path,
+      { method, headers: { ...TUS, ...headers }, body, signal: request.signal },
+      () => {},
+    );
+  } catch {
+    throw new Break("the node does not answer");
+  } finally {
+    clearTimeout(timer);
+    signal.removeEventListener("abort", abort);
+  }
   if (!sent) throw noLogin();
   const { answer, receipt } = sent;
-  if (answer.ok) return answer.headers;
-  const mayPass =
-    method !== "POST" &&
-    ([408, 429, 502, 503, 504].includes(answer.status) || receipt.code === "upload-offset");
-  throw new (mayPass ? Error : Refusal)(
-    receipt.detail ?? `The node answered ${answer.status}. Send the file again.`,
-    { cause: receipt.code },
-  );
+  if (answer.ok && answer.headers.has("upload-offset")) return answer.headers;
+  if (WAIT_STATUSES.includes(answer.status) || receipt.code === "upload-offset")
+    throw new Break(receipt.detail ?? `the node answered ${answer.status}`);
+  throw new Refusal(receipt.detail ?? `The node answered ${answer.status}. Send the file again.`, {
+    cause: receipt.code,
+  });
 }

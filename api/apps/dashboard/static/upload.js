@@ -18,14 +18,24 @@ const WORDS = { "no-room": "no room", "on-demand": "on demand", off: "keeps no f
  */
 export function acceptFiles() {
   let queue = Promise.resolve(); // one after the other, because a node accepts few uploads at once
+  let unsent = 0;
   const add = (picked) => {
     const views = [...picked].map((one) =>
       one instanceof File ? new FileView(one, openTopic()) : new FolderView(one, openTopic()),
     );
     $("uploads").prepend(...views.map(({ element }) => element));
     views[0]?.element.scrollIntoView({ block: "nearest" });
-    for (const view of views) queue = queue.then(() => view.send());
+    unsent += views.length;
+    for (const view of views)
+      queue = queue.then(async () => {
+        await view.send();
+        unsent -= 1;
+      });
   };
+  // The queue ends with the page, so the browser should ask first.
+  addEventListener("beforeunload", (event) => {
+    if (unsent) event.preventDefault();
+  });
   for (const name of ["files", "folder"]) {
     $(`${name}-choose`).addEventListener("click", () => $(`${name}-input`).click());
     $(`${name}-input`).addEventListener("change", ({ target }) => {
@@ -67,26 +77,31 @@ class FileView extends TransferView {
   /** Upload the file. The bars of the nodes keep moving after this has returned. */
   async send() {
     if (this.stop.signal.aborted) return;
-    this.say("", `Uploading ${bytes(this.file.size)} …`, "Cancel");
+    this.#showProgress(0);
     try {
       this.#report(...(await this.#upload()));
     } catch (error) {
       this.bars([]);
-      this.say(
-        "bad",
-        error instanceof Refusal ? error.message : "The node did not answer. Send the file again.",
-      );
+      this.say("bad", error instanceof Refusal ? error.message : `${error}. Send the file again.`);
     }
+  }
+
+  #showProgress(sent) {
+    this.say("", `Uploading ${bytes(this.file.size)} …`, "Cancel");
+    this.progress(sent / (this.file.size || 1));
   }
 
   /** Resolves to the id and the name that the file got. */
   async #upload() {
     const { file, topic } = this;
     const uploadAs = (name) =>
-      upload(file, name, this.stop.signal, (done) => this.progress(done / (file.size || 1)), {
+      upload(file, name, {
+        signal: this.stop.signal,
+        onProgress: (sent) => this.#showProgress(sent),
+        onWait: (words) => this.say("partial", words, "Cancel"),
         replaces: !isPicture(file),
       });
-    for await (const name of namesFor(file)) {
+    for await (const name of namesFor(file, this.stop.signal)) {
       try {
         return [await uploadAs(() => placed(topic, name)), placed(topic, name)];
       } catch (error) {

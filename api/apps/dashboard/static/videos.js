@@ -1,13 +1,30 @@
 // The panel of videos: how far each job is, a link to play it, and a button to retry or cancel it.
+// The jobs also bring the posters for the rows of the records.
 
 import { ask } from "./ask.js";
-import { $ } from "./dom.js";
+import { $, element } from "./dom.js";
 import { count, duration, visible } from "./format.js";
 import { jobWords, sentence } from "./job.js";
 import { offers, send } from "./session.js";
 
 const SHOWN_MAX = 20;
 const ACTIONS = { waiting: "Cancel", encoding: "Cancel", dead: "Retry", cancelled: "Retry" };
+
+/** Give the rows on the screen their posters. With `more`, there are older jobs than those in `jobs`. */
+function showPosters(jobs, more) {
+  const show = async (link) => {
+    const { top, bottom } = link.getBoundingClientRect();
+    if (link.querySelector("img") || bottom <= 0 || top >= innerHeight) return;
+    const id = link.dataset.video;
+    let job = jobs.find((each) => each.id === id);
+    if (!job && more) job = await ask(`/v1/videos/${encodeURIComponent(id)}?exact=1`);
+    if (!job?.poster || link.querySelector("img")) return;
+    const poster = element("img", { alt: "", draggable: false, src: job.poster });
+    poster.addEventListener("error", () => poster.remove()); // the next refresh tries again
+    link.prepend(poster);
+  };
+  return Promise.all([...document.querySelectorAll(".poster")].map(show));
+}
 
 export class Videos {
   constructor(status) {
@@ -25,6 +42,7 @@ export class Videos {
       $("videos-count").textContent = more
         ? `The newest ${SHOWN_MAX}${total ? ` of ${count(total)}` : ""}`
         : "";
+      await showPosters(jobs, more);
     } catch {
       /* if the node is gone, the WebSocket notices */
     }
@@ -48,7 +66,7 @@ export class Videos {
     );
     const [name, action] = [visible(job.name), ACTIONS[job.state]];
     row.dataset.state = job.state;
-    Object.assign(link, { href: job.play, textContent: name });
+    Object.assign(link, { href: job.play, target: "_blank", textContent: name });
     Object.assign(bar, {
       hidden: job.progress === undefined,
       value: job.progress ?? 0,
