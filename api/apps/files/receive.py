@@ -401,12 +401,21 @@ def posted_file(id: str | None, name: str, type: str, fields: Mapping[str, str] 
     if request.path.startswith("/v1/"):
         mode, mtime_ms = _mode_and_time()
         posted = replace(posted, mode=mode, mtime_ms=mtime_ms)
-    if is_set("version") and request.path.startswith("/v1/"):
+    if is_set("version") and takes_versions(id):
         try:
             return as_version(replace(posted, id=id or current_grant().default_prefix + name))
         except Problem as problem:
             ignore("version", problem)
     return posted
+
+
+def takes_versions(id: str | None) -> bool:
+    """Return whether `?version=1` counts in the current request. Where it does not, it is ignored."""
+    if id is not None and request.path.startswith("/upload/"):
+        grant = current_grant()
+        # Videos have no owner, so an account could replace those of all others.
+        return not grant.is_account and grant.may_post(value_id(id, "")[0])
+    return request.path.startswith("/v1/")
 
 
 def described(path: str, declared: str, signature: str | None) -> tuple[str, str, str]:

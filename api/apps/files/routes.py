@@ -66,14 +66,15 @@ class FilePageView(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 NEW_ID = Parameter("id", "query", "Id of the file. By default, the node makes one.", ID.schema)
+VERSION = Parameter(
+    "version",
+    "query",
+    "`1`: the id (by default the file's name) is a name, and changed bytes become its newest version.",
+    TEXT,
+)
 UPLOAD_PARAMETERS = (
     Parameter("name", "query", "Name of the file. By default, the last part of its id.", TEXT),
-    Parameter(
-        "version",
-        "query",
-        "`1`: the id (by default the file's name) is a name, and changed bytes become its newest version.",
-        TEXT,
-    ),
+    VERSION,
     Parameter("mode", "query", "The file's permission bits in octal, such as `600`.", TEXT),
     Parameter("mtime_ms", "query", "When the file was last changed, in Unix milliseconds.", TEXT),
     TTL,

@@ -15,13 +15,15 @@ from api.apps.files.receive import (
     FORM,
     OCTETS,
     UPLOAD_PROBLEMS,
+    VERSION_PROBLEMS,
     ReceivedFile,
     Receiver,
     file_path,
     require_encode,
+    takes_versions,
     with_warning,
 )
-from api.apps.files.routes import FORM_BODY
+from api.apps.files.routes import FORM_BODY, VERSION
 from api.apps.files.slots import Slots
 from api.apps.legacy.broadcast import Broadcast
 from api.errors import Problem
@@ -35,6 +37,9 @@ from node.schema.file_error import FileError
 
 # Each holds a connection while it waits for the slowest target.
 BROADCASTS_MAX, BROADCASTS_PER_ADDRESS_MAX = 64, 32
+
+# Admission adds this to a conflict, without knowing the client's rights.
+_VERSION_ADVICE = ", or upload the file as a new version, with ?version=1"
 
 _broadcast = operation(
     ResponseDoc(200, "All targets have the files.", {JSON: BroadcasterAnswer}),
@@ -52,8 +57,8 @@ _upload = operation(
 )
 _upload_video = operation(
     ResponseDoc(201, "`Uploaded successfully`", {PLAIN: TEXT}),
-    problems=UPLOAD_PROBLEMS,
-    parameters=(ID,),
+    problems=VERSION_PROBLEMS,
+    parameters=(ID, VERSION),
     body=FORM_BODY,
     refusal=TEXT,
 )
@@ -93,7 +98,12 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
 
         The file is stored under the id in the path.
         """
-        file, is_new, warning = (await _receive_form(receiver, id))[0]
+        try:
+            file, is_new, warning = (await _receive_form(receiver, id))[0]
+        except Problem as problem:
+            if not takes_versions(id):
+                problem.detail = problem.detail.replace(_VERSION_ADVICE, "")
+            raise
         # Clients of the old site often send neither a type nor a useful name.
         if is_new and file.manifest.type == OCTETS and request.args.get("encode") != "no":
             with suppress(FileError, Problem):
