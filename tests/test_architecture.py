@@ -452,6 +452,7 @@ def test_bridges_are_only_clients() -> None:
         "node.inputs.",
         "node.names.new_id.",
         "node.schema.",
+        "node.settings.key_files.open_secret",
         "node.settings.values.",
         "node.system.",
         "node.version.",
