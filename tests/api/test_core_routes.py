@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.api.nodes import forget_peak, lone_node, peak_mb, rss_mb
+from tests.dayfly.commands import dayfly
 from tests.processes import Answer, NodeProcess
 from tests.vectors import README_RAW, README_SIGNATURE
 from validator import sign
@@ -278,3 +279,13 @@ def test_a_list_warns_until_the_node_is_ready(node):
             for line in ("POST /listAllRecentData", "GET /v1/records"):
                 assert "not ready" in starting.ask(*line.split()).headers["warning"]
                 assert "warning" not in node.wait_ready().ask(*line.split()).headers
+
+
+def test_an_old_client_learns_that_the_cluster_signs_differently(tmp_path) -> None:
+    key = str(tmp_path / "key")
+    assert dayfly("keygen", "--hmac", "-o", key).code == 0
+    with lone_node("--validator", "hmac-sha256", "--validator-key-file", key) as node:
+        answer = post(node, "a", "hello")
+        assert answer.status == 400
+        assert "signed with hmac-sha256" in answer.headers["warning"]
+        assert node.listing() == []
