@@ -7,6 +7,7 @@ from tests.api.apps.ntfy.client import ask
 from tests.api.rawhttp import eventually
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("query", ["", "?in=1h"], ids=["value", "waiting message"])
 async def test_an_account_cannot_take_the_name_of_a_value(query):
     async with closed() as node:

@@ -45,6 +45,7 @@ def test_only_undamaged_video_is_copied_and_all_qualities_have_the_same_segments
     assert all(top[segment.start + 4 :].startswith(b"moof") for segment in read_index(top).segments)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", ["playlist.mp4", "concat.mp4"])
 def test_a_playlist_opens_no_other_file(tmp_path: Path, name: str) -> None:
     """A playlist can be named like a video, so ffmpeg accepts only a few formats."""
@@ -128,6 +129,7 @@ def test_an_encoder_without_progress_is_killed(tmp_path: Path, ffmpeg: str) -> N
     assert "ffmpeg was killed, because it made no progress" in str(failure(made))
 
 
+@pytest.mark.heavy
 def test_an_encoder_is_killed_before_the_disk_is_full(tmp_path: Path) -> None:
     made = encoder(tmp_path, ffmpeg="head -c 9000000 /dev/zero >a0.mp4; sleep 300")
     with mounted(made.folder, "size=516m"):

@@ -139,6 +139,7 @@ def test_the_last_picture_stays_with_other_codecs(make, encode, out, name, codec
         )
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("name", "codec"), [("a.ts", "libx264"), row("b.ts", "mpeg2video"), row("a.mkv", "libx264")]
 )
@@ -174,6 +175,7 @@ def test_a_file_that_is_cut_off_is_still_told(make, tmp_path, name, options, fil
 NO_SOUND = f"{PICTURE} {TONES} -map 0 -map 1 -bsf:a noise=drop=1"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("name", "arguments"),
     [
@@ -191,6 +193,7 @@ def test_an_empty_sound_track_is_left_out(make, encode, name, arguments):
 SECOND = "-disposition:a:0 0 -disposition:a:1 default"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("name", "options", "tag", "track"),
     [
@@ -239,6 +242,7 @@ def test_subtitles_are_named_as_left_out(make, encode, tmp_path):
     assert (result.duration_s, result.warning) == (2, "the subtitles are left out")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("name", "late_s"), [("a.mp4", 0.4), row("a.mkv", 0.2), row("a.mov", 0.1)])
 def test_a_picture_that_begins_late_stays_in_step_in_all_qualities(make, encode, out, name, late_s):
     flash = f"color=black:s=640x480:r=10:d=1.5,drawbox=c=white:t=fill:enable='gte(t,{0.95 - late_s})'"
@@ -248,6 +252,7 @@ def test_a_picture_that_begins_late_stays_in_step_in_all_qualities(make, encode,
     assert first_white == [10, 10]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("codec", "then", "square"),
     [
@@ -268,6 +273,7 @@ def test_a_square_stays_a_square_when_the_shape_changes(make, encode, out, codec
     assert [len(set(axis)) for axis in zip(*white, strict=True)] == pytest.approx([square, square], abs=2)
 
 
+@pytest.mark.heavy
 def test_colours_that_only_the_container_describes_are_kept(make, encode, out):
     encode(make("full-range.webm", ""))
     data = frames(out / "v0.mp4", "format=yuv444p,trim=end_frame=1", "rgb24")
