@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 import nats
 import pytest
 
+from dayfly.bridges.waiting import WaitingRecords
 from node.client import Client
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
@@ -355,6 +356,15 @@ def test_a_record_of_which_no_node_knows_is_still_sent(node, servers, restarts):
         assert stream_up_to(servers, b"end") == [b"first", b"end"]
 
 
+def test_a_clock_that_is_ahead_drops_no_record_that_the_node_still_has(node):
+    node.post_batch(["1", "2", "3"], "a/")
+    client = Client(node.url)
+    batch = list(client.list(prefix="a/"))
+    client.retract(batch[1].id)
+    waiting = WaitingRecords(client, "a/", lambda: batch[-1].expires_at + 1)
+    assert waiting.gone(batch, batch, is_retry=True) == [(batch[1], "it was retracted meanwhile")]
+
+
 @contextmanager
 def with_least_rights(folder, denied):
     """Provide a server, and the login of a user with the manual's rights except for `denied`."""
@@ -418,6 +428,18 @@ def test_a_large_record_passes_a_slow_uplink(node, servers):
 def test_no_message_is_lost_when_the_consumer_vanishes(node, servers, vanishes):
     servers.stream()
     servers.publish("a", b"old")
+
+    def take(text):
+        """Wait for this record, and retract it, so that a repeat of its message is reported as skipped."""
+        wait_until(lambda: text in texts(node), "the message arrives")
+        wait_for_acks(servers)
+        (record,) = Client(node.url).list(prefix="a/")
+        Client(node.url).retract(record.id)
+
+    with bridge(node, servers.url, "--in", "--client-id", "home") as earlier:
+        earlier.wait_for("Ctrl-C")
+        servers.publish("a", b"0")
+        take("0")
     with bridge(node, servers.url, "--in", "--client-id", "home") as program:
         program.wait_for("Ctrl-C")
         for text in ("1", "2"):
@@ -426,9 +448,8 @@ def test_no_message_is_lost_when_the_consumer_vanishes(node, servers, vanishes):
             servers.stream()
             servers.publish("a", text.encode())
             program.process.send_signal(signal.SIGCONT)
-            wait_until(lambda text=text: text in texts(node), "the message arrives")
-        assert texts(node) == ["1", "2"]
-        assert consumer(servers)["delivered"]["consumer_seq"] == 1
+            take(text)
+        assert "skipped" not in program.log.read_text()
 
 
 def publish_all(servers, payloads):
