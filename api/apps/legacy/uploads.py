@@ -98,12 +98,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
 
         The file is stored under the id in the path.
         """
-        try:
-            file, is_new, warning = (await _receive_form(receiver, id))[0]
-        except Problem as problem:
-            if not takes_versions(id):
-                problem.detail = problem.detail.replace(_VERSION_ADVICE, "")
-            raise
+        file, is_new, warning = (await _receive_form(receiver, id))[0]
         # Clients of the old site often send neither a type nor a useful name.
         if is_new and file.manifest.type == OCTETS and request.args.get("encode") != "no":
             with suppress(FileError, Problem):
@@ -133,7 +128,12 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
 
 async def _receive_form(receiver: Receiver, id: str | None) -> list[ReceivedFile]:
     _require_form()
-    return await receiver.receive(id)
+    try:
+        return await receiver.receive(id)
+    except Problem as problem:
+        if not takes_versions(id):
+            problem.detail = problem.detail.replace(_VERSION_ADVICE, "")
+        raise
 
 
 def _require_form() -> None:
