@@ -5,6 +5,7 @@ import io
 import pytest
 
 from node.apps.media.job_index import is_video
+from node.client.client import Client
 from node.client.local_file import read_file
 from node.client.transfer import FileTransfer
 from node.inputs.media_types import type_by_content, type_by_name
@@ -48,7 +49,8 @@ def test_the_first_bytes_correct_a_guess(name, told, head, type):
 
 
 def test_the_client_finds_the_type_itself_because_it_may_sign_it():
-    with read_file(io.BytesIO(PACKET * 9), "tv.ts", None, FileTransfer([None], 1, None)) as file:
+    transfer = FileTransfer(Client("http://127.0.0.1:8080").addresses, 1, None)  # it sends no request
+    with read_file(io.BytesIO(PACKET * 9), "tv.ts", None, transfer) as file:
         assert file.manifest.type == "video/mp2t"
 
 
