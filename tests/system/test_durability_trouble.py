@@ -160,8 +160,8 @@ def test_a_node_whose_files_are_damaged_serves_what_is_whole_and_says_so(tmp_pat
         node.wait_logged("the journal was damaged")
         (told,) = log_lines(node, "the journal was damaged")
         assert told["level"] == "error"
-        assert Path(told["set_aside"]).read_bytes() == damaged
-        assert node.get("/v1/node")["journal"]["set_aside"] == told["set_aside"]
+        assert not node.get("/v1/status")["ok"]
+        assert node.get("/v1/node")["journal"]["set_aside"] == told["set_aside"] == ""
         for n in range(20):
             node.post(f"later {n}", f"later {n}")
         node.kill()
