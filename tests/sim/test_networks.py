@@ -65,6 +65,7 @@ def test_a_record_goes_from_home_to_home_in_two_hops_and_is_confirmed_by_name():
     assert len(views) == 8
 
 
+@pytest.mark.heavy
 def test_a_large_batch_is_confirmed_through_the_server():
     _, _, (home, *_) = hub(2)
     assert counted(home, records=5120, within_s=1.0) == (3, 3)
@@ -77,6 +78,7 @@ def test_a_large_text_is_fetched_hop_by_hop_without_a_timer():
     assert len(world.latencies_s) == 8
 
 
+@pytest.mark.heavy
 def test_what_a_home_took_while_it_was_away_reaches_all_at_its_return():
     world, server, (laptop, *others) = hub()
     world.cut = {(laptop.address, server.address), (server.address, laptop.address)}
@@ -195,6 +197,7 @@ def test_a_restart_leaves_no_ghost():
     assert set(shown(server)) == {home.name, new.name}
 
 
+@pytest.mark.heavy
 def test_an_idle_hub_sends_no_entries_and_seldom_dials_hidden_nodes():
     world, _, homes = hub(3)
     world.run(1200)
@@ -205,6 +208,7 @@ def test_an_idle_hub_sends_no_entries_and_seldom_dials_hidden_nodes():
     assert homes[0].dials - dials <= 2 * 4
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("shape", ["star", "chain", "two sites", "random"])
 def test_every_promise_holds_in_any_connected_graph(shape):
     for seed in range(2):

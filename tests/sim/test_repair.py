@@ -26,6 +26,7 @@ def test_a_record_costs_one_message_for_each_peer() -> None:
     assert cluster.probe.messages.keys() <= {"Push", "Ping", "Pong", "Alive"}
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("power", "within_s"), [(True, 0.1), (False, 1.0)], ids=["killed", "power lost"])
 def test_the_last_records_of_a_dead_origin_reach_all(power: bool, within_s: float) -> None:
     """Only one peer got them. Without power, the machine of the origin does not even end its links."""
@@ -108,6 +109,7 @@ def test_a_conflict_is_settled_although_the_winner_ends_soon() -> None:
     assert world.run_until(lambda: [record.raw for record in second.listing()] == ["winner"], 20)
 
 
+@pytest.mark.heavy
 def test_full_peers_do_not_keep_a_node_comparing() -> None:
     """They differ forever. Each gets its turn, but most of the time stays free for other repairs."""
     world = World(1, (0.4, 0.4))

@@ -78,6 +78,7 @@ def test_three_nodes_of_ten_die_at_once_and_the_others_get_the_next_record_withi
     assert report.later.max_ms <= 60
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("nodes", "mesh"),
     [

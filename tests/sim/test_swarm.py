@@ -12,6 +12,7 @@ BEST_S = CHUNKS * CHUNK_S
 SEEDS = seeds(30)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "numbers", [SEEDS[:5], pytest.param(SEEDS[5:], marks=pytest.mark.heavy)], ids=["first", "more"]
 )
@@ -20,6 +21,7 @@ def test_all_nodes_get_all_chunks_that_survive(numbers) -> None:
         run_swarm_seed(seed)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(("count", "slow", "bound"), [(5, 0, 1.1), (10, 0, 1.2), (10, 1, 1.4)])
 def test_all_nodes_get_a_file_nearly_as_soon_as_one_could(count: int, slow: int, bound: float) -> None:
     world = SwarmWorld(count)

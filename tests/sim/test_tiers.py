@@ -170,6 +170,7 @@ def test_halves_that_forgot_each_other_find_together_again() -> None:
     assert world.run_until(lambda: pieces(world) == 1 and complete_lists(world), 2 * SETTLE_S, every_s=0.5)
 
 
+@pytest.mark.heavy
 def test_large_records_are_announced_from_node_to_node() -> None:
     """So no node receives a second copy of a large record."""
     world = cluster(8)

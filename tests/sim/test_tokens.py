@@ -165,6 +165,7 @@ def test_a_node_behind_an_old_one_is_unconfirmed():
     assert (told.unable, told.unconfirmed) == ((old.name,), (last.name,))
 
 
+@pytest.mark.heavy
 def test_all_confirm_in_a_cluster_with_partial_views():
     world = World(1)
     world.mesh = (4, 3)

@@ -20,6 +20,7 @@ def correct(cluster, restarts=False):
     return cluster.world.living()[0], corrected_s
 
 
+@pytest.mark.heavy_after_first
 @AHEAD
 def test_heartbeats_go_on_after_one_was_sent_with_a_clock_that_was_ahead(ahead_s, restarts):
     cluster = ClockCluster()
@@ -32,6 +33,7 @@ def test_heartbeats_go_on_after_one_was_sent_with_a_clock_that_was_ahead(ahead_s
     assert len(cluster.heard(corrected_s, "beat")) in (3, 4, 5)
 
 
+@pytest.mark.heavy_after_first
 @AHEAD
 @pytest.mark.parametrize("failure", ["", "broken"])
 def test_the_next_report_replaces_one_from_the_future(ahead_s, restarts, failure):
@@ -53,6 +55,7 @@ def test_the_next_report_replaces_one_from_the_future(ahead_s, restarts, failure
     assert cluster.heard(corrected_s)[-1:] == ["missing"]
 
 
+@pytest.mark.heavy
 @AHEAD
 def test_a_silent_check_rings_once_a_period_after_the_correction(ahead_s, restarts):
     cluster = ClockCluster()
@@ -89,6 +92,7 @@ def test_nothing_changes_when_the_clock_reaches_a_report_from_the_future(reports
     assert cluster.heard(corrected_s) == ["missing"]
 
 
+@pytest.mark.heavy
 @AHEAD
 def test_a_destination_that_was_added_in_the_future_gets_what_is_new(ahead_s, restarts):
     cluster = ClockCluster()
@@ -108,6 +112,7 @@ def test_a_destination_that_was_added_in_the_future_gets_what_is_new(ahead_s, re
     assert [text.split()[0] for text in cluster.receiver.texts("second")] == ["new"]
 
 
+@pytest.mark.heavy
 def test_neither_a_rate_limit_nor_a_retry_after_outlasts_the_correction():
     cluster = ClockCluster()
     cluster.set_clocks(DAY_S)
@@ -205,6 +210,7 @@ def test_a_check_that_was_retracted_in_the_future_can_be_defined_again():
     assert cluster.heard(corrected_s) == ["missing"]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("nas_s", "pi_s", "winner"), [(0, -2 * DAY_S, 0), (-MONTH_S, 0, 1), (3 * YEAR_S, 0, 1)]
 )
@@ -286,6 +292,7 @@ def test_an_alarm_is_sent_although_a_clock_that_was_behind_dates_it_before_the_d
     assert [text.split()[0] for text in cluster.heard(corrected_s)] == ["missing"]
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("behind_s", [40 * 60, MONTH_S])
 def test_a_report_by_clocks_that_were_behind_rings_no_false_alarm_at_the_correction(behind_s, restarts):
@@ -306,6 +313,7 @@ def test_a_report_by_clocks_that_were_behind_rings_no_false_alarm_at_the_correct
     assert cluster.phone() == ["missing"]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("count", "reports_again"), [(3, True), (40, True), (40, False)])
 def test_reports_that_a_node_took_alone_and_ahead_do_not_count_when_their_time_comes(count, reports_again):
     cluster = ClockCluster()

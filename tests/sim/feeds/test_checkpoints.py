@@ -95,7 +95,7 @@ def run(seed):
     return sum(client.partial_resets for client in floors)
 
 
-@pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.parametrize("seed", seeds(4, quick=1))
 async def test_no_record_is_missed(seed):
     assert run(seed) >= 5
 
@@ -167,6 +167,7 @@ def a_checkpoint_is_sent_during_the_replay(patch):
     patch(Feed, "next_chunk", next_chunk)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("plant", "first_seed"),
     [

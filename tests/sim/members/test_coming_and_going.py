@@ -100,6 +100,7 @@ def test_the_limit_of_members_holds_until_there_is_room(monkeypatch):
     assert sum(box.host.machines.is_beyond_limit for box in late) == 1
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("seed", range(4))
 def test_a_new_disk_is_recognised_with_peers_on_both_sides_of_a_nat(monkeypatch, seed):
     hello = MemberHost.hello

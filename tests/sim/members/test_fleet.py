@@ -33,6 +33,7 @@ def test_each_death_and_each_return_is_told_once(seed):
     FleetRun(seed).run()
 
 
+@pytest.mark.heavy
 def test_a_dead_node_is_soon_unreached_by_all_and_reported():
     fleet = Fleet(12, mesh_max=4)
     assert fleet.tiers() == {"partial"}
@@ -47,6 +48,7 @@ def test_a_dead_node_is_soon_unreached_by_all_and_reported():
     assert sorted(fleet.said()) == [f"m{number} is down" for number in range(4)]
 
 
+@pytest.mark.heavy
 def test_a_newcomer_knows_who_runs_when_it_is_ready():
     fleet = Fleet(14, mesh_max=4)
     fleet.run(30)
@@ -61,6 +63,7 @@ def test_a_newcomer_knows_who_runs_when_it_is_ready():
             assert [m.value.name for m in host.machines.others() if not m.is_present] == ["m3"]
 
 
+@pytest.mark.heavy
 def test_one_bad_link_makes_nobody_miss_anybody(received):
     fleet = Fleet(12, mesh_max=4)
     received.clear()
@@ -100,6 +103,7 @@ def test_a_node_that_stops_does_not_tell_that_its_peers_have(mesh_max):
         assert [m.value.name for m in host.machines.others() if not m.is_present] == [leaving.box.name]
 
 
+@pytest.mark.heavy
 def test_a_new_disk_and_a_node_that_leaves_for_good_leave_nobody_missing():
     fleet = Fleet(11, mesh_max=4)
     web = fleet.add("web", forget_on_stop=True)
@@ -116,6 +120,7 @@ def test_a_new_disk_and_a_node_that_leaves_for_good_leave_nobody_missing():
         assert host.engine.members.gone == []
 
 
+@pytest.mark.heavy
 def test_a_death_costs_few_registry_messages(received):
     fleet = Fleet(20)
     received.clear()

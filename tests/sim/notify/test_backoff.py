@@ -11,6 +11,7 @@ UNAVAILABLE = Failure("503", unreachable=True, status=503)
 FORBIDDEN = Failure("403", status=403)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("count", "tries"), [(1, 7), (4, 10)])
 def test_a_service_that_refuses_gets_one_try_from_each_node_and_then_those_of_one(count, tries):
     cluster = NotifyCluster([20_000 * (n % 2) for n in range(count)])
@@ -41,6 +42,7 @@ def test_nodes_that_cannot_connect_do_not_lengthen_the_pause_of_the_others():
     cluster.wait_for(record, 6)
 
 
+@pytest.mark.heavy
 def test_a_node_that_cannot_connect_does_not_wait_for_the_pauses_of_all_refused_nodes():
     cluster = NotifyCluster((0, 0, 0, 0))
     accepted, *refused = cluster.in_line()
@@ -62,6 +64,7 @@ def test_the_refusals_of_one_message_count_on_all_nodes():
     cluster.wait_for(cluster.post(cluster.first[0]), 6)
 
 
+@pytest.mark.heavy
 def test_a_success_gives_each_node_its_try_back():
     cluster = NotifyCluster()
     receiver = cluster.receiver
@@ -76,6 +79,7 @@ def test_a_success_gives_each_node_its_try_back():
     cluster.wait_for(cluster.post(accepted), 1)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("url", [NTFY, WEBHOOK])
 def test_a_message_whose_answers_come_too_late_lets_others_go_first_and_is_repeated_rarely(monkeypatch, url):
     monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 2.0)
@@ -95,6 +99,7 @@ def test_a_message_whose_answers_come_too_late_lets_others_go_first_and_is_repea
     assert host.view().waiting == 0
 
 
+@pytest.mark.heavy
 def test_after_a_long_hang_a_message_is_repeated_every_ten_minutes(monkeypatch):
     monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 2.0)
     cluster = NotifyCluster((0,), ttl_s=7_200)

@@ -41,6 +41,7 @@ def come_home(house):
     assert [host.view().waiting for host in house.world.living()] == [0, 0]
 
 
+@pytest.mark.heavy
 def test_a_punctual_job_with_a_long_night_is_not_accused(home):
     house, nas, laptop = home
 
@@ -107,6 +108,7 @@ def test_a_held_failure_that_was_mended_behind_the_laptop_is_not_told(home):
     assert house.phone() == []
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("restarts", [False, True])
 def test_an_alarm_that_the_nas_has_raised_too_goes_although_it_is_over(home, restarts):
     house, nas, laptop = home

@@ -47,6 +47,7 @@ def chain():
     return house, near, pi, sender
 
 
+@pytest.mark.heavy
 def test_a_pulled_plug_rings_as_soon_as_with_empty_stores():
     def delay_s(*small):
         house = house_with(*small)
@@ -69,6 +70,7 @@ def test_a_pulled_plug_rings_as_soon_as_with_empty_stores():
     assert delay_s(0, 1, 2) <= delay_s() + 2  # The time since the last ping differs.
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("small", [(0, 1, 2), (0,), (1,)])
 def test_reports_failures_and_alarms_count_in_full_stores(small):
     house = house_with(*small)
@@ -104,6 +106,7 @@ def test_a_refused_value_still_counts_as_a_report():
     assert len(heard(house)) == 1
 
 
+@pytest.mark.heavy
 def test_reports_pass_a_full_node():
     house, near, _, far = chain()
     house.watch(near, "jobs/a", every(10))
@@ -114,6 +117,7 @@ def test_reports_pass_a_full_node():
     assert heard(house) == []
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("is_sender_busy", [False, True])
 def test_an_alert_that_cannot_pass_a_full_node_is_sent_by_a_node_that_has_it(is_sender_busy):
     house, near, _, sender = chain()
@@ -137,6 +141,7 @@ def test_a_clients_tags_open_no_room_also_on_a_peer():
     assert [record for record in pi.listing() if record.id.startswith("nodes/")] == []
 
 
+@pytest.mark.heavy
 def test_a_job_that_fails_without_end_leaves_room_for_a_dead_machine(monkeypatch):
     monkeypatch.setattr("storage.memory.alarm_room.PART_RECORDS_MIN", 20)
     house = house_with(0, 1, 2)
@@ -153,6 +158,7 @@ def test_a_job_that_fails_without_end_leaves_room_for_a_dead_machine(monkeypatch
     assert nas.health.can_raise_alarm()
 
 
+@pytest.mark.heavy
 def test_no_alarm_is_promised_when_their_room_is_used_up(monkeypatch):
     monkeypatch.setattr("storage.memory.alarm_room.PART_RECORDS_MIN", 2)
     house = house_with(0, 1, 2)
@@ -186,6 +192,7 @@ def test_an_alarm_and_a_held_failure_without_any_room_still_reach_the_phone(monk
     ]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("small", "can_sender_send"), [((1,), True), ((0, 1), True), ((1,), False)])
 def test_a_node_without_room_for_receipts_sends_only_what_is_unsent(monkeypatch, small, can_sender_send):
     monkeypatch.setattr("node.apps.alerts.notify.forwarder.POLL_S", 0.5)
@@ -205,6 +212,7 @@ def test_a_node_without_room_for_receipts_sends_only_what_is_unsent(monkeypatch,
     assert heard(house) == ["broke", "broke again", "jobs/a reports again"]
 
 
+@pytest.mark.heavy
 def test_a_full_node_is_left_in_peace_and_catches_up_when_it_has_room():
     house = house_with(1)
     nas, pi, _ = house.first
@@ -228,6 +236,7 @@ def test_a_full_node_is_left_in_peace_and_catches_up_when_it_has_room():
     assert nas.health.troubled() == []
 
 
+@pytest.mark.heavy
 def test_a_full_node_gets_the_tombstones_that_it_has_missed():
     house = house_with(1)
     nas, pi, _ = house.first
@@ -242,6 +251,7 @@ def test_a_full_node_gets_the_tombstones_that_it_has_missed():
     assert not pi.holds(secret)
 
 
+@pytest.mark.heavy
 def test_a_store_that_hovers_at_its_limit_is_one_trouble(monkeypatch):
     monkeypatch.setattr(health_checks, "CALM_S", 100)
     house = house_with(1)

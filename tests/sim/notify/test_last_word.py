@@ -52,6 +52,7 @@ def test_without_faults_no_message_is_needless(seed):
     CalmLastWordRun(seed).run()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", seeds(4, quick=1))
 def test_no_alarm_is_false_repeats_are_bounded_and_every_wait_ends(seed):
     HouseholdRun(seed).run()
@@ -353,6 +354,7 @@ def test_a_late_message_says_so_but_a_webhook_gets_the_record():
     assert house.phone("hook") == ["weekly failed\nexit 1", "UPS on battery"]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("cut_s", [45, 85])
 def test_when_the_line_returns_the_phone_hears_nothing_that_the_links_disprove(cut_s):
     house, nas, pi, vps = house_with("vps/poll", every(15), offsets_ms=(0, 0, 0))

@@ -88,6 +88,7 @@ DAMAGES = {
 }
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("damage", "laptop_is_new"), [("cut", False), ("changed", False), ("changed", True), ("zeroed", True)]
 )

@@ -8,6 +8,7 @@ from tests.sim.notify.seeds import CalmRun, Run
 SEEDS = seeds(40, quick=3)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_record_is_lost(seed):
     Run(seed).run()

@@ -36,6 +36,7 @@ def test_a_node_that_cannot_reach_the_receiver_gives_way():
     each_came_once(cluster)
 
 
+@pytest.mark.heavy
 def test_nothing_is_lost_while_the_receiver_is_away():
     cluster = NotifyCluster()
     cluster.receiver.is_unreachable = True
@@ -46,6 +47,7 @@ def test_nothing_is_lost_while_the_receiver_is_away():
     assert cluster.receiver.records() == cluster.posts
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("disk", [True, False], ids=["restarted", "new"])
 def test_a_node_that_starts_repeats_nothing_and_displaces_nobody(disk):
     cluster = NotifyCluster(url=WEBHOOK)
@@ -239,12 +241,14 @@ def run_apart(cluster, host):
     assert (cluster.said(), cluster.standing()) == (["alarm"], [])
 
 
+@pytest.mark.heavy
 def test_an_alarm_that_proves_false_is_corrected_once():
     cluster = NotifyCluster()
     run_apart(cluster, cluster.first[2])
     assert cluster.receiver.texts() == ["missing", "jobs/a reports again"]
 
 
+@pytest.mark.heavy
 def test_a_laptop_that_is_away_accuses_nobody():
     cluster = NotifyCluster(laptops=[2])
     run_apart(cluster, cluster.first[2])
