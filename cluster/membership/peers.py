@@ -50,6 +50,8 @@ FRAME_S_MAX = 600.0
 
 # A link is slow if no round trip was shorter than this. NATS compresses from the same figure on.
 LOCAL_RTT_S_MAX = 0.010
+# Until the first ping, only the handshake has measured a link, and a starting node answers that slowly.
+LOCAL_HANDSHAKE_S_MAX = 0.1
 # A local link is slow too while a queue makes its round trips longer than this.
 CROWDED_RTT_S = 2.0
 
@@ -118,8 +120,8 @@ class Peer:
 
     @property
     def _close_after_s(self) -> float:
-        # A ping must have measured the link, because the CPU of a starting node slows the handshake.
-        is_far = self.rtt_ms is not None and self.round_trip.least_s > LOCAL_RTT_S_MAX
+        local_s = LOCAL_HANDSHAKE_S_MAX if self.rtt_ms is None else LOCAL_RTT_S_MAX
+        is_far = self.round_trip.least_s > local_s
         return self.timeout_s(FAR_CLOSE_AFTER_S if is_far else CLOSE_AFTER_S)
 
     @property

@@ -137,7 +137,7 @@ def test_a_silent_home_counts_until_it_is_lost_and_can_then_be_forgotten_everywh
     world, server, (home, silent, third) = hub(3)
     silent.crash(power=False)
     assert counted(home) == (3, 4)
-    world.run(10)
+    world.run(20)  # These links are beyond a LAN, so a ping has 15 s for its answer.
     assert counted(home) == (3, 3)
     assert [shown(h)[silent.name].state for h in (server, home, third)] == ["lost"] * 3
 
