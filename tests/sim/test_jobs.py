@@ -324,7 +324,7 @@ def act_as_a_user(world: World, rng: Random) -> None:
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("seed", seeds(15, quick=2))
+@pytest.mark.parametrize("seed", seeds(15))
 def test_every_job_ends_alike_on_all_nodes_whatever_goes_wrong(seed: int) -> None:
     plan = draw(seed, Options(nodes=3 + seed % 4))
     world = World(seed, plan.delay_s, multicast=plan.multicast)

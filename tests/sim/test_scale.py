@@ -81,12 +81,7 @@ def test_three_nodes_of_ten_die_at_once_and_the_others_get_the_next_record_withi
 @pytest.mark.heavy
 @pytest.mark.parametrize(
     ("nodes", "mesh"),
-    [
-        (16, (64, 48)),
-        pytest.param(32, MESH, marks=pytest.mark.heavy),
-        pytest.param(32, (64, 48), marks=pytest.mark.heavy),
-        pytest.param(128, MESH, marks=pytest.mark.heavy),
-    ],
+    [(16, (64, 48)), (32, MESH), (32, (64, 48)), (128, MESH)],
     ids=str,
 )
 def test_what_any_survivor_of_a_dying_origin_saw_all_survivors_have_within_a_second(

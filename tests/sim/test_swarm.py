@@ -13,9 +13,7 @@ SEEDS = seeds(30)
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize(
-    "numbers", [SEEDS[:5], pytest.param(SEEDS[5:], marks=pytest.mark.heavy)], ids=["first", "more"]
-)
+@pytest.mark.parametrize("numbers", [SEEDS[:5], SEEDS[5:]], ids=["first", "more"])
 def test_all_nodes_get_all_chunks_that_survive(numbers) -> None:
     for seed in numbers:
         run_swarm_seed(seed)

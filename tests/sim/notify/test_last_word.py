@@ -53,7 +53,7 @@ def test_without_faults_no_message_is_needless(seed):
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("seed", seeds(4, quick=1))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_no_alarm_is_false_repeats_are_bounded_and_every_wait_ends(seed):
     HouseholdRun(seed).run()
 
