@@ -3,7 +3,8 @@
 A protocol parses its input, calls this module and formats the outcome. The rules are the same for all:
 
 - Success is reported only when the record is in the journal, if there is one, and a large one is with a peer.
-- A single post never waits for slow peers. A batch does, between its slices (docs/decisions/0008).
+- A single post never waits for slow peers. A batch does, between its slices
+  (docs/contributing/decisions/0008).
 - A batch gets one receipt for each item, in order, so the client learns exactly which were stored.
 - Each id is checked against the grant of the current request. Without a request, the caller is trusted.
 

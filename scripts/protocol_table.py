@@ -1,4 +1,7 @@
-"""Rewrite the tables of messages in docs/protocol.md from the code: python scripts/protocol_table.py"""
+"""Rewrite the tables of messages in docs/contributing/protocol.md from the code.
+
+python scripts/protocol_table.py
+"""
 
 import re
 import sys
@@ -13,7 +16,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from cluster.protocol.codec import _SKIPPABLE
 from cluster.protocol.messages import Message
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "protocol.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "contributing" / "protocol.md"
 _GENERATED = re.compile(r"(?<=<!-- generated -->\n).*(?=<!-- end -->)", re.DOTALL)
 _SCALARS = {inspect.IntType: "int", inspect.StrType: "str", inspect.BoolType: "bool", inspect.NoneType: "nil"}
 

@@ -4,8 +4,8 @@ Every node runs the real code, except for sockets, clocks and disks. A seed is t
 random choices follow. The same seed always gives the same events.
 
 Without --scenario each seed is a small cluster with its own faults. The output says whether the cluster kept
-all promises (docs/testing.md). --nodes, --records, --seconds and --loss replace the random choices, and
---churn 3 makes crashes and restarts three times as likely.
+all promises (docs/contributing/testing.md). --nodes, --records, --seconds and --loss replace the random
+choices, and --churn 3 makes crashes and restarts three times as likely.
 
 With --scenario one large cluster starts, settles and is measured (docs/reference/performance.md):
 

@@ -1,7 +1,7 @@
 """Answer small, ordinary posts and ntfy's publishes and polls without hypercorn and Quart.
 
 The task that reads the connection parses them with llhttp (httptools). Anything large, unusual or malformed
-goes unchanged to hypercorn (docs/decisions/0018).
+goes unchanged to hypercorn (docs/contributing/decisions/0018).
 """
 
 import re

@@ -8,7 +8,7 @@ A request passes through these modules:
     exchange     starts the task of a request or WebSocket
     body         reads the body and calls the view
 
-docs/decisions/0004 says why this replaces hypercorn's own server.
+docs/contributing/decisions/0004 says why this replaces hypercorn's own server.
 """
 
 import socket

@@ -39,7 +39,8 @@ PUSHED_RECORD_BYTES_MAX = 64 * 1024
 _SHORT = PUSHED_RECORD_BYTES_MAX // 8
 
 # Batches IHAVEs, which leaves the CPU to the pushes. Against 1 ms, the last of 10 nodes on 2 cores has a
-# record 1.1 ms sooner, but the last records of a crashed origin arrive 9 ms later (docs/decisions/0005).
+# record 1.1 ms sooner, but the last records of a crashed origin arrive 9 ms later
+# (docs/contributing/decisions/0005).
 ANNOUNCE_DELAY_S = 0.010
 
 # Between rounds of IHAVEs. At 10 ms, with 10 nodes and 5,000 records/s, the rounds cost a receiver as much as

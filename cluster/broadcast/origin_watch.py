@@ -2,7 +2,7 @@
 
 A record's *origin* is the node that accepted it from a client. It follows each push with another one, or with
 `Alive`. If neither comes, or its link ends, its peers announce its last records to each other
-(docs/decisions/0017).
+(docs/contributing/decisions/0017).
 """
 
 from collections import deque

@@ -283,7 +283,7 @@ class Pull:
             since_s = max(entry.asked_s, self._delivered_s.get(entry.asked, 0.0))
             return self._due_s(entry, entry.asked, since_s, ASK_TIMEOUT_S)
         # A link keeps the order of records. So while the peer pushes other records of the same origin, this
-        # one is late but not lost (docs/decisions/0008).
+        # one is late but not lost (docs/contributing/decisions/0008).
         pushed_s = self._pushed_s.get(entry.pusher, {}).get(entry.origin)
         if pushed_s is None:
             return 0.0

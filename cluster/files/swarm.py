@@ -1,4 +1,4 @@
-"""Schedule chunk requests and `Have` reports (docs/decisions/0015).
+"""Schedule chunk requests and `Have` reports (docs/contributing/decisions/0015).
 
 The driver reports each event to `Swarm`, then calls `decide` and carries out the result, and calls `decide`
 again at `deadline_s`. Requests to one peer are answered in order. A peer has either up to

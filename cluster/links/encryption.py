@@ -69,7 +69,7 @@ class TlsChannel:
     """TLS over memory BIOs, so that a link can write to its socket without awaiting.
 
     Call `advance` until it returns true, then `seal` and `open`
-    (docs/decisions/0009-tls-without-a-stream.md).
+    (docs/contributing/decisions/0009-tls-without-a-stream.md).
     """
 
     def __init__(self, context: ssl.SSLContext, *, dialled: bool, server_name: str | None = None) -> None:

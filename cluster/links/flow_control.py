@@ -1,4 +1,4 @@
-"""Backpressure from slow peers on batches of posts (docs/decisions/0008-a-batch-waits-for-the-many.md).
+"""Backpressure from slow peers on batches of posts (docs/contributing/decisions/0008).
 
 Without it, pushes pile up in a slow peer's socket, and the peer takes them for lost and requests them again.
 Kernels buffer megabytes, so a sender cannot tell the backlog from its own writes: both sides count the pushed

@@ -19,7 +19,7 @@ from cluster.protocol.replica import Replica
 ADMIT_RECORDS = 128
 
 # Turns instead of a rate limit, so that a single busy link runs at full speed
-# (docs/decisions/0012-turns-and-not-a-rate.md).
+# (docs/contributing/decisions/0012-turns-and-not-a-rate.md).
 TURN_S = 0.001
 
 # How long a page or a push of requested records waits for the disk. The peer's other messages wait behind it,

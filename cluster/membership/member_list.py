@@ -3,7 +3,8 @@
 Each node periodically broadcasts a *member fact* with its address, and is unlisted when its facts stop. Facts
 travel as records with a reserved id, so they need no second protocol. They age by the monotonic clock from
 their arrival, so clock skew does not affect who is listed. An older fact never replaces a newer one, so none
-circulates for ever. A lost fact is not repaired, since the next comes soon (docs/decisions/0006).
+circulates for ever. A lost fact is not repaired, since the next comes soon
+(docs/contributing/decisions/0006).
 
 A node that is suspected or has stopped is unlisted sooner. `suspicions.py` spreads such news.
 """

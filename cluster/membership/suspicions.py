@@ -16,7 +16,7 @@ serves as the incarnation number. A node on the member list is in one of three s
   the whole list, ahead of the registry.
 
 Earlier releases skip `MemberStates`, so they neither refute a suspicion nor pass it on. While one is listed,
-nobody is suspected, and a dead node is unlisted when its fact expires (docs/decisions/0025).
+nobody is suspected, and a dead node is unlisted when its fact expires (docs/contributing/decisions/0025).
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence

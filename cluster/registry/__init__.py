@@ -1,8 +1,9 @@
 """The registry: the replicated table of what must last, such as the members of the cluster.
 
-The registry (docs/decisions/0022) is replicated like the token table. `cluster/registry/quotas.py` divides
-its room among the kinds of entries. `service.py` decides when a change is appended and when all is written,
-and `node/data/saved_registry.py` does it. `loss.py` judges whether peers have repaired a damaged file.
+The registry (docs/contributing/decisions/0022) is replicated like the token table.
+`cluster/registry/quotas.py` divides its room among the kinds of entries. `service.py` decides when a change
+is appended and when all is written, and `node/data/saved_registry.py` does it.
+`loss.py` judges whether peers have repaired a damaged file.
 `node/apps/alerts/spare_file.py` saves what was sent while the disk is full.
 
 A machine is watched in these steps:

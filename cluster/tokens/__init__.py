@@ -1,6 +1,7 @@
 """The table of named tokens.
 
-The token table (docs/decisions/0021) is no record and does not expire. `cluster/tables` replicates it.
+The token table (docs/contributing/decisions/0021) is no record and does not expire.
+`cluster/tables` replicates it.
 
 1. `node.tokens` (`cluster/tokens/service.py`) gives a new or revoked entry to the engine.
    `cluster/tokens/table.py` merges it, and `cluster/tables/exchange.py` floods it.

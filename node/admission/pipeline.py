@@ -49,7 +49,7 @@ from validator.record import RESERVED_PREFIXES
 from validator.series_note import note_id, note_text
 
 # Time stamps of posts rise strictly, so that even 1,000 in one millisecond keep their order. This bounds
-# their lead over the clock, because peers refuse records from the future (docs/decisions/0001).
+# their lead over the clock, because peers refuse records from the future (docs/contributing/decisions/0001).
 RUN_AHEAD_MS_MAX = 1_000
 
 _Answer = Inserted | IdTaken | StoreFull

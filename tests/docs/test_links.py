@@ -69,5 +69,5 @@ def test_decisions_and_examples_that_the_product_names_exist():
     for path in shipped_files():
         text = path.read_text(errors="replace")
         named.update(re.findall(r"docs/(?:[\w/]+/\d{4}|examples/\w+\.\w+)", text))
-    assert "docs/decisions/0004" in named
+    assert "docs/contributing/decisions/0004" in named
     assert [start for start in sorted(named) if not any(ROOT.glob(f"{start}*"))] == []

@@ -27,7 +27,7 @@ An alert that is forwarded (`notify` has the invariants). Every node runs these 
 
 1. `notify.election` says which node sends.
 2. `notify.backlog` has the records that were not delivered yet. `notify.open_alerts` adds a correction where
-   the destination's last message differs from the state (docs/decisions/0026).
+   the destination's last message differs from the state (docs/contributing/decisions/0026).
 3. `notify.sender` returns a job, or a named reason to wait, such as a flood or a failure.
 4. `notify.driver` makes the request through `notify.destinations`. Every failed delivery, also of a bridge or
    a file, is a `node.delivery.failure.Failure`.

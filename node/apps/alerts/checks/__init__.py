@@ -1,4 +1,4 @@
-"""Checks: names that must report in time, until somebody retracts them (docs/decisions/0023).
+"""Checks: names that must report in time, until somebody retracts them (docs/contributing/decisions/0023).
 
 A report is a plan with `expects` (`alerts.plans`). Plans expire, so the registry holds what must last:
 

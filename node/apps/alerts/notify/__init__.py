@@ -1,4 +1,4 @@
-"""Forward alerts to services outside the cluster, each by one living node (docs/decisions/0024).
+"""Forward alerts to services outside the cluster, each by one living node (docs/contributing/decisions/0024).
 
 A *rule* is the registry's entry for one destination. The nodes that can serve it stand in line: each holds a
 *ticket*, and the node with the oldest ticket is the *sender*. After each success it stores a `Delivered`

@@ -1,4 +1,4 @@
-"""Make a destination's last message about each check and machine agree with its state (docs/decisions/0026).
+"""Make a destination's last message about each check and machine agree with its state.
 
 Notices are records, and go out as they come. But a record can expire unsent, be withdrawn after it was sent,
 cross another in a split, or never be posted. So every node compares the current state (`current_states`) with
@@ -12,6 +12,8 @@ Invariants:
 2. A correction is checked again just before its request.
 3. Only filters, a pause, a rule's age and a lack of room hold back an alert. Nothing holds back its end.
 4. People get a recovery only if they may have heard of the alert.
+
+The reasons are in docs/contributing/decisions/0026.
 """
 
 from collections.abc import Container, Iterable, Sequence

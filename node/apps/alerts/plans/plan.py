@@ -1,4 +1,4 @@
-"""The plan: a hidden record that holds a finished message and its due time (docs/decisions/0020).
+"""The plan: a hidden record that holds a finished message and its due time.
 
 Its text is a JSON object, and its id holds the format's version and a hash of that text. The first record of
 a plan is short-lived, so that frequent renewals do not fill the store. A plan that lasts longer is stored
