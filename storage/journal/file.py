@@ -224,9 +224,9 @@ class JournalFile:
         saved = dict(self._connection.execute(query, (keys[0], keys[-1], _PLACE_MAX)))
         return [saved.get(key) for key in keys]
 
-    def continue_order(self) -> None:
-        """Make `commit` place new records after all that the file holds."""
-        (key,) = self._connection.execute("SELECT max(key) FROM record WHERE key < x'ff'").fetchone()
+    def continue_order(self, end: bytes) -> None:
+        """Make `commit` place new records after all that the file holds. Rows from `end` on are damaged."""
+        (key,) = self._connection.execute("SELECT max(key) FROM record WHERE key < ?", (end,)).fetchone()
         self._last_place = place_of(int.from_bytes(key[:8], "big")) if isinstance(key, bytes) else 0
         if self._has_places():
             query = "SELECT CAST(max(place) AS INTEGER) FROM place_v1 WHERE place < ?"

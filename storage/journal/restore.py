@@ -149,7 +149,7 @@ class Restorer:
         for batch in batches(order.rest(), READ_ROWS):
             self._offer(batch)
         self._name_files(file)
-        file.continue_order()
+        file.continue_order(key_bound(self._latest_ms + 1))
         self._note_bad_rows(file)
 
     def _live_records(self, file: JournalFile) -> Generator[Record]:

@@ -20,7 +20,7 @@ import heapq
 import time
 from collections import deque
 from collections.abc import Generator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from storage.base import IdTaken, RestoreListener, StoreFull, StoreLimits, StoreUnreadable
 from storage.data_dir import JOURNAL_LOSS_NAME, DataDir
@@ -212,6 +212,9 @@ class JournalStore(MemoryStore):
     def close(self) -> None:
         """Flush the queue and unlock the directory. Raises OSError if records could not be written."""
         lost = self.writer.close()
+        self.loss.shrink_note(self.writer.durable_seq, self._grace.sure_ms)
+        with suppress(OSError):  # The next start then tells of more than is lost.
+            self.loss.save()
         self._directory.release()
         if lost:
             raise OSError(f"{lost} records could not be saved: {self.writer.trouble}")

@@ -94,6 +94,10 @@ OPEN_ALERTS = {
     "told/phone/jobs/c": {"state": "maybe"},
     "told/phone/nodes/cellar": {"state": "down"},
 }
+# `data/journal-loss-v1.txt` holds these: a record that is lost until 7 ms, and a peer that cannot make up for
+# the unknown records, which are lost until 8 ms.
+LOST_DIGEST = bytes(range(32))
+LOSS_NEW_PEER = "cellar"
 WRITE_REGISTRY = """
 import pathlib, sys, msgspec
 from cluster.protocol.table_messages import RegistryEntry

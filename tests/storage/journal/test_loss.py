@@ -1,5 +1,6 @@
 """What a start and the cleaner do about damage, and how long the loss is told."""
 
+import shutil
 import sqlite3
 from contextlib import closing, suppress
 from random import Random
@@ -9,6 +10,8 @@ import pytest
 from node.apps.alerts.members.health_checks import journal_finding
 from storage import StoreLimits, StoreUnreadable
 from storage.journal.file import Ending, JournalFile, create_journal, row_key
+from storage.journal.loss import Loss
+from tests.releases.write_data import DATA, LOSS_NEW_PEER, LOST_DIGEST
 from tests.storage.journals import (
     T0,
     TTL_MS,
@@ -72,8 +75,16 @@ def test_a_bad_row_costs_that_row_and_is_told_until_it_is_back(tmp_path, journal
         assert trouble(store) == "damaged"
         add(store, VICTIM)
         assert trouble(store) is None
-    assert trouble_after_a_start(tmp_path) is None
     assert not (tmp_path / "journal-loss.json").exists()
+    assert trouble_after_a_start(tmp_path) is None
+
+
+def test_a_bad_key_in_the_future_does_not_make_all_later_records_late(tmp_path, journal):
+    overwrite(tmp_path, RECORDS[-1].key, b"\x01")
+    with closing(open_journal(tmp_path)) as store:
+        add(store, make_record(200, id="topic/new"))
+    with closing(JournalFile(journal, TTL_MS)) as file:
+        assert file.places([make_record(200, id="topic/new").key]) == [None]
 
 
 def test_a_key_that_looks_expired_after_damage_is_a_loss(tmp_path, journal):
@@ -125,6 +136,14 @@ def test_a_rewrite_is_told_for_one_ttl_also_after_a_clock_that_was_ahead(tmp_pat
 def test_a_note_that_cannot_be_read_is_a_loss(tmp_path, journal, content):
     (tmp_path / "journal-loss.json").write_bytes(content)
     assert trouble_after_a_start(tmp_path) == "damaged"
+
+
+def test_the_first_format_of_the_note_opens(tmp_path):
+    shutil.copy(DATA / "journal-loss-v1.txt", tmp_path / "journal-loss.json")
+    loss = Loss(tmp_path / "journal-loss.json", until_ms=0)
+    loss.on_in_sync(LOSS_NEW_PEER, seq=1)
+    assert (loss.missing(6), loss.missing(7)) == ([LOST_DIGEST], [])
+    assert (loss.has_unknown(7), loss.has_unknown(8)) == (True, False)
 
 
 def test_the_damaged_file_goes_after_one_ttl(tmp_path, journal):
