@@ -4,6 +4,16 @@ A clock that is ahead for a moment leaves times behind that would hold things up
 heartbeat, a rate limit, a report. So whoever reads the time at which something happened asks this first. A
 time that may lie ahead, such as a due time or the end of a pause, is judged by when it was written.
 
+If this is stamped in the future:
+
+- the last report of a check: the check keeps its state, and its period counts from when the node noticed.
+- the last heartbeat or request to a destination: the next request goes out at once, without waiting for a
+  rate limit or a backoff. What was sent is not sent again.
+- the creation of a destination: it gets what is posted from now on.
+- the start of a pause: it holds for ten minutes after the node has noticed, or for its own length if that is
+  less. Once the clock is within two minutes of the stamp, it holds until its stated end.
+- the notice that a machine is down: the machine still posts that it is back.
+
 To a clock that is behind, every time is from the future. So the rule applies only to reading: it is no reason
 to write or delete anything, and no merge uses it. Definitions, destinations, tombstones and revocations
 always count. The stamps of records have their own rule (`TimeWindow`).

@@ -10,10 +10,16 @@ one of two loses. The clock with the higher standing goes on:
     jumped     It has jumped since a peer agreed with it.
     far        It is not accepted, and lies more than `FAR_MS` after the last time that its node saved.
 
-Of two that have started, or have jumped, the later one goes on: a clock that has stood still is behind.
+Of two that have started, or have jumped, the later one goes on: a clock that has stood still is behind. But
+if they started over `SAME_START_S` apart, the one that started first goes on. Of two that are far, the
+earlier one goes on, and two that are accepted both do.
+
+Before all of that, a clock that shows a time before `PLAUSIBLE_FROM_MS` loses, and one that differs from such
+a clock goes on.
 
 Where a claim is missing, as with a new node or an earlier release, a node is taken to be wrong if the other
 side has a link, if its own clock has jumped since a peer last agreed with it, or else if it is the newcomer.
+That is the node that joins the other, or the younger of two that look for each other.
 """
 
 from collections.abc import Callable, Mapping

@@ -1,4 +1,8 @@
-"""Save the time now and then, so that a restarted member can tell how far its clock has moved."""
+"""Save the time now and then, so that a restarted member can tell how far its clock has moved.
+
+The time is saved only if there is a reason to trust it: a peer agrees with the clock, the time is within
+`FAR_MS` of the saved time, or no peer has disputed the clock for a day.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress

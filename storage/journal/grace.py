@@ -1,4 +1,13 @@
-"""Decide when an expired record may leave the disk, given that the wall clock may be wrong."""
+"""Decide when an expired record may leave the disk, given that the wall clock may be wrong.
+
+An expired record leaves the journal:
+
+- within about 5 s if it has a TTL of its own or is a file, and otherwise within about a minute;
+- not in the first `CLEAN_AFTER_S` of a node's life, because the clock or the TTL may be wrong;
+- `CLEAN_AFTER_S` after a jump forward that ended it, unless the clock is set back by then. Waking from
+  suspend counts as a jump;
+- on neither node while a member disputes the clock. This holds for files too.
+"""
 
 import math
 from collections import deque

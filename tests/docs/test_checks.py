@@ -1,6 +1,7 @@
-"""The examples of `docs/checks.md` work from the top, on a node that `dayfly init` has closed.
+"""The examples of `docs/checks.md` and `docs/check-recipes.md` work from the top.
 
-Only addresses and paths are replaced. `sudo` and `ssh` are small scripts.
+The node is one that `dayfly init` has closed. Only addresses and paths are replaced.
+`sudo` and `ssh` are small scripts.
 """
 
 import re
@@ -15,8 +16,8 @@ from tests.processes import ROOT, free_port
 
 pytestmark = pytest.mark.heavy
 
-PAGE = (ROOT / "docs" / "checks.md").read_text()
-SERVICE, TIMER, STOP_POST = re.findall(r"^```ini\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
+RECIPES = (ROOT / "docs" / "check-recipes.md").read_text()
+SERVICE, TIMER, STOP_POST = re.findall(r"^```ini\n(.*?)^```", RECIPES, re.MULTILINE | re.DOTALL)
 
 
 def service_as_a_command(machine, first_port):
@@ -36,7 +37,11 @@ def test_the_page(tmp_path):
         "/etc/backup": str(tmp_path / "pi" / "etc"),
         "/sys/class/thermal/thermal_zone0/": "",
     }
-    with closed_cluster(tmp_path, "pi") as (pi,), following("docs/checks.md", pi, places) as page:
+    with (
+        closed_cluster(tmp_path, "pi") as (pi,),
+        following("docs/checks.md", pi, places) as page,
+        following("docs/check-recipes.md", pi, places) as recipes,
+    ):
         (pi.home / "temp").write_text("41000\n")
         pi.add_program("sudo", '"$@"')
         pi.add_program("ssh", 'shift; "$@"')
@@ -59,12 +64,12 @@ def test_the_page(tmp_path):
         assert check("home/weather").failures == 3
         (pi.home / "phone.url").write_text(f"http://127.0.0.1:{free_port()}/")
         pi.type("chmod 600 phone.url; dayfly notify add phone file:phone.url --no-test")
-        script = page.take("--if-missing")
+        script = recipes.take("--if-missing")
         pi.type(script)
         assert pi.type(script).count('"result":"unchanged"') == 2
         assert len((pi.home / "gateway.token").read_text().split()) == 1
         pi.add_program("scrub", "true")
-        page.run("-- scrub")
+        recipes.run("-- scrub")
         assert len(check("nas/scrub").results) == 1
 
         page.run("reports/weekdays")
@@ -73,13 +78,13 @@ def test_the_page(tmp_path):
         assert page.run("/v1/ping/") == "OKOK"
         assert check("backups/nightly").state == "failed"
 
-        page.run("sudo mkdir")
+        recipes.run("sudo mkdir")
         for first_port in (pi.port, free_port()):
             client.retract_series("backups/nightly")
             assert pi.type(service_as_a_command(pi, first_port)) == ""
             assert check("backups/nightly").state == "up"
 
-        page.run("cat temp")
+        recipes.run("cat temp")
         assert client.newest("sensors/cpu").raw == "41 °C"
         assert len(check("sensors/cpu").results) == 2
 
@@ -91,7 +96,7 @@ def test_the_page(tmp_path):
         page.run("dayfly retract")
         assert check("db/weekly") is None
 
-        assert page.run("import Client") == "garden/mower paused\ngarden/pump up\n"
+        assert recipes.run("import Client") == "garden/mower paused\ngarden/pump up\n"
 
         with following("docs/reference/checks.md", pi) as reference:
             reference.run("jobs/export")

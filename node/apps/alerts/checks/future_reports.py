@@ -12,6 +12,10 @@ that entry.
 
 The next report takes the place of one from the future, although its time is earlier. `History.replaced` then
 remembers the reports that it has replaced, because their plans still reach other nodes when their time comes.
+
+Say that a job reported at 12:00, and the clocks then fall back to 09:00. That report now seems to come from
+the future, so the job's next report replaces it. If the clocks are then corrected to 12:30, the check's
+period counts from 12:30. If the node has restarted, it counts from 12:00, the time of the replaced report.
 """
 
 from typing import Final, NamedTuple
