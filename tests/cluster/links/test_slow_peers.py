@@ -1,0 +1,56 @@
+"""A real node sends urgent records first, and pages ahead. The simulator has its own copy of this wiring."""
+
+import pytest
+
+from cluster.protocol.messages import PAGES_AHEAD_FEATURE, PAGES_AHEAD_MAX, Fetch, Page, Push
+from tests.cluster.peer import ScriptedPeer, config, running, until
+
+
+@pytest.fixture(autouse=True)
+def _slow_links(monkeypatch):
+    """Count loopback as slow, and keep the link of a peer that answers no ping."""
+    monkeypatch.setattr("cluster.membership.peers.LOCAL_RTT_S_MAX", 0)
+    monkeypatch.setattr("cluster.membership.peers.CLOSE_AFTER_S", 60)
+    monkeypatch.setattr("cluster.membership.peers.FAR_CLOSE_AFTER_S", 60)
+
+
+async def next_of(peer, kind):
+    while not isinstance(message := await peer.receive(), kind):
+        assert message is not None, "the node has closed the link"
+    return message
+
+
+async def test_a_retraction_overtakes_the_records_that_wait():
+    async with running(config()) as node:
+        peer = await ScriptedPeer.linked(node)
+        node.submit("old", "text", None)
+        await next_of(peer, Push)
+        (link,) = node.cluster.links.values()
+        for number in range(50):
+            node.submit(f"bulk/{number}", "x" * 60_000, None)
+        await until(lambda: link.outbox.queued_bytes > 1_000_000, "the records wait")
+        node.retract("old")
+
+        # Each record fills a frame, so a retraction that kept its place would come after all of them.
+        pushes = [await next_of(peer, Push) for _ in range(50)]
+        assert any(record.id == "old" and not record.raw for push in pushes for record in push.records)
+
+
+async def test_one_request_brings_the_pages_ahead():
+    async with running(config()) as node:
+        for number in range(3):
+            node.submit(f"bulk/{number}", "x" * 60_000, None)
+        peer = await ScriptedPeer.linked(node)
+        await peer.send(Fetch(b"", ahead=2))
+
+        assert [(await next_of(peer, Page)).more for _ in range(3)] == [True, True, False]
+
+
+@pytest.mark.parametrize(("features", "ahead"), [([PAGES_AHEAD_FEATURE], PAGES_AHEAD_MAX), ([], 0)])
+async def test_pages_ahead_are_requested_only_from_a_peer_that_names_the_feature(features, ahead):
+    async with running(config()) as node:
+        peer = await ScriptedPeer.connect(node)
+        theirs = await peer.link(node, features=features, records=1_000)
+
+        assert PAGES_AHEAD_FEATURE in theirs.features
+        assert (await next_of(peer, Fetch)).ahead == ahead
