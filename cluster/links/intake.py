@@ -14,8 +14,8 @@ from cluster.protocol.engine_io import Input, MessageReceived, RecordsReceived
 from cluster.protocol.messages import Have, Message, OpenLine, Page, Push
 from cluster.protocol.replica import Replica
 
-# Per step: under 1 ms with MD5 signatures, 8 ms with Ed25519 (docs/reference/setup.md). At 64, the fixed
-# cost of a step takes 15 % of a receiver's time (measured).
+# Per step: under 1 ms with MD5 signatures, 8 ms with Ed25519. At 64, the fixed cost of a step takes
+# 15 % of a receiver's time (measured).
 ADMIT_RECORDS = 128
 
 # Turns instead of a rate limit, so that a single busy link runs at full speed

@@ -193,8 +193,8 @@ class Link:
                 self._last_ping = None
                 self._wake_writer()
 
-    # Waking nine writer tasks costs more than nine writes (docs/reference/performance.md). So the writer
-    # task only sends what the kernel did not accept at once.
+    # Waking nine writer tasks costs more than nine writes. So the writer task only sends what the kernel did
+    # not accept at once.
     def _write_now(self, frames: bytes) -> None:
         data = self.connection.seal(frames)
         self._unsent = data[send_now(self.connection.stream, data) :]
