@@ -4,6 +4,7 @@ import secrets
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from random import Random
 from typing import assert_never
 
@@ -387,7 +388,7 @@ class ClusterService:
             case io.SendBeacon():
                 self.discovery.announce(Beacon(self.node_id, self.port, self._incarnation))
             case io.DialPeer():
-                self._start(self._dial, effect.address)
+                self._start(partial(self._dial, is_hint=effect.is_hint), effect.address)
             case io.ResolveName():
                 self._start(self._resolve, effect.join)
             case io.NotifyWaiter():
@@ -467,8 +468,8 @@ class ClusterService:
         except LinkError as error:
             self.feed(io.NameResolved(join, (), str(error)))
 
-    async def _dial(self, address: str) -> None:
-        await self._connector.dial(address, on_failure=self._dial_failed)
+    async def _dial(self, address: str, *, is_hint: bool = False) -> None:
+        await self._connector.dial(address, on_failure=self._dial_failed, is_hint=is_hint)
 
     def _dial_failed(self, failed: io.DialFailed) -> None:
         if not failed.refused:
@@ -504,7 +505,9 @@ class ClusterService:
         self.clock_disputes.linked(link.address)
         reason = "cancelled"
         try:
-            self.feed(io.LinkUp(link.hello, link.ours, link.address, link.dialled, link.rtt_s))
+            self.feed(
+                io.LinkUp(link.hello, link.ours, link.address, link.dialled, link.rtt_s, link.kernel_rtt_s)
+            )
             reason = await link.run(self._intake.handle)
         except FrameError as error:
             reason = self.engine.membership.ban(link.peer, str(error), self._clock())

@@ -8,6 +8,7 @@ import struct
 import sys
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -19,6 +20,9 @@ NO_LINGER: Final = struct.pack("HH" if sys.platform == "win32" else "ii", 1, 0)
 
 # A Linux option that Python has no constant for. At 0, a socket receives only the groups that it joined.
 _IP_MULTICAST_ALL: Final = 49
+
+# Linux's `struct tcp_info` up to `tcpi_min_rtt`, which is in microseconds.
+_TCP_INFO_MIN_RTT: Final = struct.Struct("148xI")
 
 # `read_socket(descriptor, bytes_max)` and `write_socket(descriptor, data)` never wait, which trio's sockets
 # do not offer. They raise BlockingIOError instead.
@@ -71,6 +75,17 @@ def wake_after(sock: "trio.socket.SocketType", count: int) -> None:
     """Report the socket as readable only once `count` bytes are there, if a read can still take fewer."""
     if sys.platform == "linux":
         tune(sock, socket.SOL_SOCKET, "SO_RCVLOWAT", count)
+
+
+def kernel_rtt_s(sock: "trio.socket.SocketType") -> float:
+    """Return the least round trip that TCP has measured, or infinity if the kernel does not tell."""
+    if sys.platform == "linux":
+        with suppress(OSError, struct.error):
+            info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_MIN_RTT.size)
+            (rtt_us,) = _TCP_INFO_MIN_RTT.unpack(info)
+            if rtt_us:  # An emulated kernel may leave it 0.
+                return float(rtt_us) / 1_000_000
+    return inf
 
 
 def bind_to_group(sock: socket.socket, group: str, port: int) -> None:

@@ -132,6 +132,7 @@ class Pings:
 def _note_round_trip(peer: Peer, rtt_s: float) -> None:
     peer.rtt_ms = rtt_s * 1000
     peer.round_trip.add(rtt_s)
+    peer.least_answer_s = min(peer.least_answer_s, rtt_s)
 
 
 def _note_status(peer: Peer, message: Ping | Pong, now: Now) -> None:

@@ -20,6 +20,7 @@ from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import DialFailed
 from cluster.protocol.messages import Hello
 from cluster.protocol.replica import Replica
+from cluster.system import kernel_rtt_s
 from eventbus.log import Logger
 
 _log = Logger("dayfly.cluster")
@@ -65,12 +66,17 @@ class Connector:
         self._logged = LogLimit(REFUSALS_MAX)
 
     async def dial(
-        self, address: str, role: str = "", on_failure: Callable[[DialFailed], None] = lambda _: None
+        self,
+        address: str,
+        role: str = "",
+        on_failure: Callable[[DialFailed], None] = lambda _: None,
+        *,
+        is_hint: bool = False,
     ) -> None:
         """Run a link until it ends. A `role` makes it a data connection.
 
-        `on_failure` is told when the dial has failed or is overdue (`DIAL_S`). An overdue dial goes on, and
-        is reported again only if a node answers and no link comes of it.
+        `on_failure` is told when the dial has failed or is overdue (`DIAL_S`). An overdue dial of a hint
+        ends. Any other goes on, and is reported again only if a node answers and no link comes of it.
         """
         overdue = trio.CancelScope(deadline=trio.current_time() + DIAL_S)
         outcome: Link | DialFailed = DialFailed(address, f"no answer within {DIAL_S:.0f} s")
@@ -80,7 +86,9 @@ class Connector:
             nonlocal is_reported
             with overdue:
                 await trio.sleep_forever()
-            if isinstance(outcome, DialFailed):
+            if is_hint:
+                nursery.cancel_scope.cancel()
+            elif isinstance(outcome, DialFailed):
                 is_reported = True
                 on_failure(outcome)
 
@@ -149,9 +157,8 @@ class Connector:
         def judge(theirs: Hello) -> tuple[str, str] | None:
             refusal = self._judge(ours, theirs, dialled)
             slot.is_authenticated = refusal is None
-            if (
-                refusal is None and dialled
-            ):  # Of two links, each side might close the one that the other keeps.
+            if refusal is None and dialled:
+                # Of two links, each side might close the one that the other keeps.
                 self._outbound.cancel_rivals(slot)
             return refusal
 
@@ -180,6 +187,7 @@ class Connector:
             key=key,
             remote=remote,
             rtt_s=rtt_s,
+            kernel_rtt_s=kernel_rtt_s(stream.socket),
         )
 
     def _refused(self, address: str, refused: Refused, ours: Hello) -> DialFailed:

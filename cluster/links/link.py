@@ -5,6 +5,7 @@ socket directly.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from math import inf
 
 import trio
 
@@ -40,6 +41,7 @@ class Link:
         key: str = "",
         remote: str = "",
         rtt_s: float = 0.0,
+        kernel_rtt_s: float = inf,
     ) -> None:
         self.hello = hello
         self.peer = hello.node_id
@@ -48,6 +50,7 @@ class Link:
         self.remote = remote  # the other end of the socket, `ip:port`
         self.dialled = dialled
         self.rtt_s = rtt_s  # of the handshake
+        self.kernel_rtt_s = kernel_rtt_s
         self.key = key  # the fingerprint of the cluster key that the peer uses; empty if not encrypted
         self.may_compress = may_compress(ours, hello)
         self.outbox = Outbox(replica)

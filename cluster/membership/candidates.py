@@ -375,7 +375,7 @@ class Candidates:
             in_flight.append(candidate)
             if candidate.beacon:
                 self._hints.dialled(candidate, now.s)
-            effects.append(DialPeer(candidate.address))
+            effects.append(DialPeer(candidate.address, is_hint=candidate.beacon))
         return effects
 
     def _promote(self, address: str) -> Candidate:

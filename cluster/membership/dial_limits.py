@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 # A dial without an answer counts as failed after so long, so a dead address holds up neither other dials nor
 # readiness, and a new dial does not wait for TCP's backoff. The connection may still become a link until
-# `HANDSHAKE_TIMEOUT_S`.
+# `HANDSHAKE_TIMEOUT_S`, unless only beacons named the address: those come from the LAN, and may be forged.
 DIAL_S = 3.0
 
 DIALS_IN_FLIGHT_MAX = 8

@@ -50,8 +50,6 @@ FRAME_S_MAX = 600.0
 
 # A link is slow if no round trip was shorter than this. NATS compresses from the same figure on.
 LOCAL_RTT_S_MAX = 0.010
-# Until the first ping, only the handshake has measured a link, and a starting node answers that slowly.
-LOCAL_HANDSHAKE_S_MAX = 0.1
 # A local link is slow too while a queue makes its round trips longer than this.
 CROWDED_RTT_S = 2.0
 
@@ -94,7 +92,10 @@ class Peer:
     frame_s: float = inf  # when the frame began of which only a part has arrived
     pushed_s: float = -inf  # when the peer last pushed a record
     pushed_ms: int = 0  # the time stamp of that record
+    # Its first sample is the kernel's, so that a busy peer on the LAN is not taken for a far one.
     round_trip: RoundTrip = field(default_factory=RoundTrip)
+    # The quickest answer of the peer itself. The kernel sees only the way to a proxy or a tunnel.
+    least_answer_s: float = 0.0
     rtt_ms: float | None = None  # the last round trip time
     offset_ms: int = 0  # how far the peer's clock is ahead of ours
     least_offset_ms: int = 0  # the same at least, however long its last message has travelled
@@ -120,14 +121,13 @@ class Peer:
 
     @property
     def _close_after_s(self) -> float:
-        local_s = LOCAL_HANDSHAKE_S_MAX if self.rtt_ms is None else LOCAL_RTT_S_MAX
-        is_far = self.round_trip.least_s > local_s
+        is_far = self.round_trip.least_s > LOCAL_RTT_S_MAX
         return self.timeout_s(FAR_CLOSE_AFTER_S if is_far else CLOSE_AFTER_S)
 
     @property
     def is_slow(self) -> bool:
         """Whether the link is anything but fast and local."""
-        return self.round_trip.least_s > LOCAL_RTT_S_MAX or self.is_crowded
+        return self.least_answer_s > LOCAL_RTT_S_MAX or self.is_crowded
 
     @property
     def is_crowded(self) -> bool:
@@ -140,7 +140,7 @@ class Peer:
 
     def timeout_s(self, lan_s: float) -> float:
         """Return how long to wait on this link for what gets `lan_s` on a LAN."""
-        rto_s = max(self.round_trip.rto_s, self._pong_late_s)
+        rto_s = max(self.round_trip.rto_s, self.least_answer_s, self._pong_late_s)
         return max(lan_s, min(TIMEOUT_RTOS * rto_s, TIMEOUT_S_MAX))
 
     def due_s(self, since_s: float, lan_s: float) -> float:
@@ -211,8 +211,9 @@ class Membership:
             records=hello.records,
             offset_ms=hello_offset_ms(event.ours, hello, now.wall_ms, event.rtt_s),
             least_offset_ms=hello.wall_ms - now.wall_ms,
+            least_answer_s=event.rtt_s,
         )
-        self.peers[peer].round_trip.add(event.rtt_s)
+        self.peers[peer].round_trip.add(min(event.kernel_rtt_s, event.rtt_s))
         if self.peers[peer].dialable:
             self.candidates.link_up(peer, event.address)
 

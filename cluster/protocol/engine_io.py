@@ -1,6 +1,7 @@
 """The inputs of `Engine`, and the effects that its driver carries out."""
 
 from collections.abc import Mapping, Sequence
+from math import inf
 from typing import Any
 
 from msgspec import Struct
@@ -36,6 +37,7 @@ class LinkUp(Struct, frozen=True):
     address: str
     dialled: bool
     rtt_s: float = 0.0  # how long the answer to our `Hello` took
+    kernel_rtt_s: float = inf  # the least round trip of the connection's packets, if the kernel tells it
 
 
 class LinkDown(Struct, frozen=True):
@@ -237,6 +239,7 @@ class SendPage(Struct, frozen=True):
 
 class DialPeer(Struct, frozen=True):
     address: str
+    is_hint: bool = False  # whether only beacons have named the address
 
 
 class ResolveName(Struct, frozen=True):

@@ -260,7 +260,14 @@ class Host(StoreReplica):
         if self.ready_s is None and endpoint.theirs.records:
             self.met[endpoint.peer_end.host] = endpoint.peer_end.host.page()
         self.feed(
-            io.LinkUp(endpoint.theirs, endpoint.ours, endpoint.address, endpoint.dialled, endpoint.rtt_s)
+            io.LinkUp(
+                endpoint.theirs,
+                endpoint.ours,
+                endpoint.address,
+                endpoint.dialled,
+                endpoint.rtt_s,
+                endpoint.kernel_rtt_s,
+            )
         )
         endpoint.write()
 
@@ -366,7 +373,7 @@ class Host(StoreReplica):
                 self.world.beacon(self)
             case io.DialPeer():
                 self.dials += 1
-                Dial(self, effect.address).begin()
+                Dial(self, effect.address, is_hint=effect.is_hint).begin()
             case io.ResolveName():
                 join = effect.join
                 self.world.at(self.world.now_s, lambda: self.deliver(io.NameResolved(join, [join])))

@@ -192,6 +192,12 @@ class Endpoint:
         assert self.theirs is not None
         return self.theirs.node_id
 
+    @property
+    def kernel_rtt_s(self) -> float:
+        """The round trip without the random part of the delays, which stands for busy machines."""
+        world = self.host.world
+        return 2 * world.delay_s[0] + world.thin_round_trip_s(self.host.address, self.peer_end.host.address)
+
     # --- writing ----------------------------------------------------------------------------------------
 
     def write(self) -> None:
@@ -404,8 +410,9 @@ class Endpoint:
 class Dial:
     """Stands in for `Connector.dial`: an overdue dial is reported as failed, but may still become a link."""
 
-    def __init__(self, host: "Host", address: str) -> None:
+    def __init__(self, host: "Host", address: str, *, is_hint: bool = False) -> None:
         self._host = host
+        self._is_hint = is_hint
         self._address = address
         self._began_s = host.world.now_s
         self._endpoint: Endpoint | None = None
@@ -427,10 +434,13 @@ class Dial:
         self._is_reported = True
         self._host.open_dials.remove(self)
         for rival in [dial for dial in self._host.open_dials if dial._address == self._address]:
-            self._host.open_dials.remove(rival)
+            rival._cancel()
             rival._report_after(0, "no handshake")
-            if rival._endpoint is not None:
-                rival._endpoint.vanish(power=True)
+
+    def _cancel(self) -> None:
+        self._host.open_dials.remove(self)
+        if self._endpoint is not None:
+            self._endpoint.vanish(power=True)
 
     def fail(self, failed: io.DialFailed) -> None:
         self._host.open_dials.remove(self)
@@ -455,7 +465,12 @@ class Dial:
     def _report_after(self, seconds: float, reason: str) -> None:
         failed = io.DialFailed(self._address, f"{reason} within {seconds:.0f} s")
         world = self._host.world
-        world.at(world.now_s + seconds, partial(self._host.do, partial(self._report, failed)))
+        world.at(world.now_s + seconds, partial(self._host.do, partial(self._overdue, failed)))
+
+    def _overdue(self, failed: io.DialFailed) -> None:
+        if self._is_hint and self in self._host.open_dials:
+            self._cancel()
+        self._report(failed)
 
     def _report(self, failed: io.DialFailed) -> None:
         if not self._is_reported or failed.refused or failed.is_self or failed.node_id:

@@ -1,10 +1,13 @@
 """A handshake may take long, and strangers cannot use that against a peer."""
 
+import sys
 from contextlib import ExitStack
 
+import pytest
 import trio
 
 from cluster.links.slots import HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS_MAX, Slots
+from cluster.membership.peers import LOCAL_RTT_S_MAX
 from cluster.protocol.messages import Hello, Ready
 from tests.cluster.peer import ScriptedPeer, config, hello, running, until
 
@@ -22,6 +25,20 @@ async def test_the_oldest_stranger_yields_to_a_peer():
         await slow.send(Ready())
 
         await until(lambda: len(node.cluster.links) == 2, "both peers are linked")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells TCP's round trip")
+async def test_a_busy_peer_nearby_is_not_taken_for_a_far_one():
+    async with running(config()) as node:
+        busy = await ScriptedPeer.connect(node)
+        await busy.send(hello(node, 1))
+        assert isinstance(await busy.receive(), Hello)
+        await trio.sleep(0.1)
+        await busy.send(Ready())
+        await until(lambda: node.cluster.links, "the peer is linked")
+
+        (peer,) = node.cluster.engine.membership.peers.values()
+        assert peer.round_trip.least_s < LOCAL_RTT_S_MAX < peer.least_answer_s
 
 
 async def test_a_full_table_costs_the_address_with_the_most_handshakes():
