@@ -40,7 +40,11 @@ class Mirror:
 
     def start_receiver(self) -> None:
         """Link the leaf node before the mirror exists, which would otherwise wait for a retry."""
-        receiver = self._start(1, {"remotes": [{"url": f"nats://{self.link.hosts[0].address}:{LEAF_PORT}"}]})
+        remote = {"url": f"nats://{self.link.hosts[0].address}:{LEAF_PORT}"}
+        # With its default of 1 s, NATS 2.15 never links at a round trip of 700 ms. Old ones lack the setting.
+        if int(nats_version().split(".")[1]) >= 11:
+            remote["first_info_timeout"] = "10s"
+        receiver = self._start(1, {"remotes": [remote]})
         wait_until(self.is_linked, "the leaf node links")
         source = StreamSource("till", external=ExternalStream("$JS.site0.API"))
         self._run(receiver.add_stream(name="copy", mirror=source))
