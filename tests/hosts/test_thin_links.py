@@ -2,6 +2,7 @@
 
 import json
 import secrets
+import subprocess
 from contextlib import ExitStack
 
 import pytest
@@ -68,3 +69,11 @@ def test_a_machine_is_invited_and_links_over_a_long_round_trip(link, tmp_path):
         boat.up()
         wait_linked(server, boat)
         wait_until(lambda: boat.has("storm warning"), "the record arrives")
+
+        link.shape = Shape(256, 2200, 1)
+        wait_until(lambda: boat.admin("/v1/peers")["peers"][0].get("rtt_ms"), "a ping has measured the link")
+        # The exit code is left out, because a busy machine is a finding too.
+        output, _ = boat.start("dayfly doctor --json", stdout=subprocess.PIPE).communicate()
+        findings = map(json.loads, output.splitlines())
+        (join,) = (each["found"] for each in findings if each["check"] == "join")
+        assert " answers at " in join

@@ -111,16 +111,19 @@ async def _gather_facts(config: Config, given: Collection[str], client: Client, 
     )
     if responses.node is not None and responses.node.access.https:
         facts = await trio.to_thread.run_sync(_with_certificate, facts, responses.node)
+    # Behind a slow link, a connect takes a round trip, and one more if a packet is lost.
+    slowest_s = max((peer.rtt_ms or 0 for peer in responses.peers), default=0) / 1000
+    join_timeout_s = PROBE_TIMEOUT_S + 2 * slowest_s
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_send_beacon, config, facts)
         for join in config.join:
-            nursery.start_soon(_resolve_and_connect, join, facts.joins.setdefault(join, []))
+            nursery.start_soon(_resolve_and_connect, join, facts.joins.setdefault(join, []), join_timeout_s)
         # Behind a proxy, the node's own addresses need not be reachable from here.
         if responses.node is not None and (is_here or target.port is not None):
             host, port = parse_address(responses.node.peer)
             for each in responses.node.announced_on or [LOOPBACK_INTERFACE] if host in WILDCARDS else [host]:
                 if is_here or not is_loopback(each):
-                    nursery.start_soon(_connect, format_address(each, port), facts.own)
+                    nursery.start_soon(_connect, format_address(each, port), facts.own, PROBE_TIMEOUT_S)
     return facts
 
 
@@ -229,22 +232,22 @@ async def _send_beacon(config: Config, facts: Facts) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def _resolve_and_connect(join: str, probes: list[Probe]) -> None:
+async def _resolve_and_connect(join: str, probes: list[Probe], timeout_s: float) -> None:
     try:
-        with trio.fail_after(PROBE_TIMEOUT_S):
+        with trio.fail_after(timeout_s):
             addresses = await resolve(join)
     except (LinkError, trio.TooSlowError) as error:
         probes.append(Probe(join, str(error) or "the name lookup takes too long"))
         return
     async with trio.open_nursery() as nursery:
         for address in addresses:
-            nursery.start_soon(_connect, address, probes)
+            nursery.start_soon(_connect, address, probes, timeout_s)
 
 
-async def _connect(address: str, probes: list[Probe]) -> None:
+async def _connect(address: str, probes: list[Probe], timeout_s: float) -> None:
     try:
-        with trio.fail_after(PROBE_TIMEOUT_S):
+        with trio.fail_after(timeout_s):
             await trio.aclose_forcefully(await dial(address))
         probes.append(Probe(address))
     except (LinkError, trio.TooSlowError) as error:
-        probes.append(Probe(address, str(error) or f"no answer within {PROBE_TIMEOUT_S:.0f} s"))
+        probes.append(Probe(address, str(error) or f"no answer within {timeout_s:.0f} s"))
