@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from cluster.links.frames import FRAMES_MAX
+from cluster.links.pushes import PushFrames
 from cluster.protocol.codec import (
     COMPRESSED,
     FRAME_BYTES_MAX,
@@ -58,6 +59,15 @@ def test_a_frame_never_grows():
     noise = encode(Gone(Random(1).randbytes(3_200)))
 
     assert compress(noise) == noise
+
+
+@pytest.mark.parametrize("is_idle", [True, False])
+def test_a_batch_for_many_links_is_compressed_only_for_those_that_take_it(is_idle):
+    frames = PushFrames([record(1, 5_000)], b"", 0)
+
+    for compresses in (True, False, True):
+        [frame] = frames.for_link(is_idle=is_idle, compresses=compresses)
+        assert frame.data == (compress(PLAIN) if compresses else PLAIN)
 
 
 def test_a_bomb_is_not_unpacked_whole():

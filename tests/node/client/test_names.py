@@ -86,6 +86,17 @@ def test_neither_localhost_nor_an_unused_name_is_expanded(dns, monkeypatch):
     assert client.transport.health.candidates(client.addresses) == client.addresses
 
 
+def test_an_address_that_the_name_has_lost_is_dropped(dns):
+    resolver = Resolver()
+    addresses = Client("all.test").addresses
+    dns["all.test"] = ["127.0.0.3", "127.0.0.4", "127.0.0.5"]
+    resolver.prepare(addresses[0])
+    dns["all.test"] = ["127.0.0.3", "127.0.0.5"]
+    resolver.refresh(addresses[0])
+    resolver.wait(addresses, 60)
+    assert [each.ip for each in resolver.expand(addresses)] == dns["all.test"]
+
+
 def test_an_old_lookup_is_renewed_and_keeps_the_order(dns, monkeypatch):
     monkeypatch.setattr("node.client.resolver.REFRESH_S", 0)
     resolver = Resolver()

@@ -149,10 +149,14 @@ def test_the_first_format_of_the_note_opens(tmp_path):
 def test_the_damaged_file_goes_after_one_ttl(tmp_path, journal):
     damage(journal)
     with closing(open_journal(tmp_path)) as store:
+        log = tmp_path / f"{store.report.damaged_path.name}-wal"
+        log.touch()
         clean(store, T0 + TTL_MS - 1_000)
         assert store.report.damaged_path.exists()
+        assert log.exists()
         clean(store, T0 + TTL_MS + 1_000)
         assert not store.report.damaged_path.exists()
+        assert not log.exists()
 
 
 @pytest.mark.parametrize("case", ["page", "page, by key", "raised key"])
