@@ -37,6 +37,7 @@ class MeshLink:
         self.heard_bye = False
         self.is_full = False
         self.rtt_s = 2 * host.mesh.latency_s
+        self.kernel_rtt_s = self.rtt_s
         self.outbox = Outbox(host.replica, host.mesh.page_bytes)
         self.peer_end: MeshLink
 
