@@ -88,9 +88,11 @@ def test_uploads_wait_during_a_break_unless_they_are_cancelled_or_unreadable(ope
         tab = open_tab(node)
         tab.console_counts = False
         results = tab.page.locator(".upload .result")
+        left = tab.page.locator("#uploads-left")
         tab.page.route("**/v1/uploads?*", lambda route: route.fulfill(status=502))
         tab.page.set_input_files("#files-input", paths[:3])
         says(tab, "Waiting to continue: the node answered 502")
+        expect(left).to_have_text("3 uploads to go. Keep this page open.")
         tab.page.get_by_role("button", name="Cancel cancelled").click()
         says(tab, "Waiting to continue")
         paths[1].unlink()
@@ -106,6 +108,8 @@ def test_uploads_wait_during_a_break_unless_they_are_cancelled_or_unreadable(ope
         tab.page.unroute("**/v1/uploads/*")
         node.start().wait_ready()
         expect(results.filter(has_text="on 1/1 node")).to_have_count(2)
+        expect(left).to_have_text("2 uploads failed.")
+        expect(left).to_be_visible()
         stored = [node.ask("GET", f"/v1/files/{record['id']}").body for record in node.listing()]
         assert sorted(stored) == [b"begun.jpg", b"queued.jpg"]
         tab.close()

@@ -2,7 +2,7 @@
 
 import { $ } from "./dom.js";
 import { filePath } from "./file.js";
-import { visible } from "./format.js";
+import { plural, visible } from "./format.js";
 import { PAGE } from "./session.js";
 import { pause } from "./tus.js";
 
@@ -12,6 +12,17 @@ const POLL_MS = { first: 250, last: 4000 };
 const DONE_MAX = 3;
 
 const copyOf = (template) => $(template).content.firstElementChild.cloneNode(true);
+
+/** Say above the list what has not arrived. A phone has room only for the first items, which finish first. */
+function showWhatIsLeft() {
+  const unfinished = $("uploads").querySelectorAll('[data-action="Cancel"]').length;
+  const failed = $("uploads").querySelectorAll('[data-kind="bad"]').length;
+  const sentences = [];
+  if (failed) sentences.push(`${plural(failed, "upload")} failed.`);
+  if (unfinished) sentences.push(`${plural(unfinished, "upload")} to go. Keep this page open.`);
+  $("uploads-left").textContent = sentences.join(" ");
+  $("uploads-left").hidden = !sentences.length || $("uploads").children.length < 2;
+}
 
 export class TransferView {
   constructor(name) {
@@ -48,6 +59,8 @@ export class TransferView {
     if (result.textContent !== visible(text)) result.textContent = visible(text);
     button.textContent = action;
     button.ariaLabel = `${action} ${this.name}`;
+    button.dataset.action = action;
+    showWhatIsLeft();
     if (kind !== "good") return;
     const done = $("uploads").querySelectorAll('.upload:has([data-kind="good"]):not(:focus-within)');
     for (const old of [...done].slice(DONE_MAX)) if (old !== this.element) old.remove();
@@ -85,6 +98,7 @@ export class TransferView {
   close() {
     this.stop.abort();
     this.element.remove();
+    showWhatIsLeft();
     $("files-choose").focus();
   }
 }
