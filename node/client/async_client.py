@@ -3,8 +3,9 @@
 You can cancel a call at any time. It then sends nothing new, but what it has sent may still take effect.
 """
 
+import inspect
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Mapping, Sequence
-from functools import partial, update_wrapper
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import IO, Any, Concatenate, Literal, ParamSpec, Self, TypeVar
@@ -33,9 +34,12 @@ def _threaded(
     async def call(self: "AsyncClient", /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
         return await in_thread(partial(method, self._client, *args, **kwargs))
 
-    update_wrapper(call, method)
-    call.__module__ = __name__
+    # `update_wrapper` would set `__wrapped__`, from which `unittest.mock` concludes that the method blocks.
+    call.__name__ = method.__name__
     call.__qualname__ = f"AsyncClient.{method.__name__}"
+    call.__doc__ = method.__doc__
+    call.__annotations__ = inspect.get_annotations(method, eval_str=True)
+    vars(call)["__signature__"] = inspect.signature(method, eval_str=True)
     return call
 
 

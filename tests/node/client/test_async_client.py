@@ -84,9 +84,15 @@ def test_it_has_the_methods_and_arguments_of_the_blocking_client():
     for name, method in inspect.getmembers(Client, inspect.isfunction):
         if not name.startswith(("_", "ask", "pages")):
             assert (
-                inspect.signature(getattr(AsyncClient, name), eval_str=True).parameters
+                inspect.signature(getattr(AsyncClient, name)).parameters
                 == inspect.signature(method, eval_str=True).parameters
             )
+
+
+def test_its_methods_do_not_unwrap_to_blocking_ones():
+    """From Python 3.12 on, `Mock(spec=AsyncClient)` unwraps each method to see whether it is awaitable."""
+    assert inspect.iscoroutinefunction(inspect.unwrap(AsyncClient.post))
+    assert typing.get_type_hints(AsyncClient.files) == typing.get_type_hints(Client.files)
 
 
 @pytest.mark.heavy_after_first
