@@ -79,6 +79,7 @@ class Exchange(msgspec.Struct, kw_only=True):
     Attributes:
         addresses: the nodes to which the caller could go instead. `address` may be among them.
         on_socket: receives the socket, so that another thread can shut it down. It is then never kept.
+        closed: set before that shutdown, so that the node is not blamed for it.
         was_sent: whether the node may have received the request.
         trouble: what the node has said about itself, also with a refusal.
         incomplete: why the node lacks records, so that the answer may be outdated: `full`, `damaged` or "".
@@ -91,6 +92,7 @@ class Exchange(msgspec.Struct, kw_only=True):
     request: Request
     timeout_s: float
     on_socket: Callable[[socket.socket], None] | None = None
+    closed: threading.Event | None = None
     was_sent: bool = False
     trouble: str = ""
     incomplete: str = ""
@@ -264,6 +266,8 @@ class Exchange(msgspec.Struct, kw_only=True):
             raise NodeLost(f"no node answers at {self.address.label} (it has failed a probe)")
 
     def _note_failure(self, why: str) -> None:
+        if self.closed is not None and self.closed.is_set():
+            return
         self.health.failed(self.address, why)
         self.pool.discard(self.address)
 

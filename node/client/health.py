@@ -98,7 +98,8 @@ class NodeHealth:
 
     def candidates(self, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
         """Return the expanded addresses in the given order. This may wait for a lookup of the first."""
-        self.resolver.prepare(addresses[0])
+        if self.state(addresses[0]) is not State.FAILED:  # A lookup that fails can take seconds.
+            self.resolver.prepare(addresses[0])
         return self.resolver.expand(addresses)
 
     def order(self, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
@@ -259,6 +260,11 @@ class NodeHealth:
         known.set(state)
         if state is State.FAILED:
             self.resolver.refresh(address)
+        # A name may have failed before its addresses were known. The first of them that answers ends that.
+        name = self._known[address.node]
+        if address.ip and state is State.WELL and name.logged is not State.WELL:
+            known.logged = name.logged
+            name.logged = State.WELL
         if state not in (known.logged, State.RECOVERING):
             known.logged = state
             problems = {State.FAILED: f"has failed: {why}", State.TROUBLED: f"is unhealthy: {why}"}

@@ -1,12 +1,14 @@
 """Turns a host name with several IP addresses into one `NodeAddress` for each.
 
 - A name is first looked up when a request is about to use it, so a spare node's name delays nobody.
-- Later lookups run in a thread, and one that fails changes nothing: the DNS server may have died with a node.
+- Once it has an address, lookups run in a thread. One that fails changes nothing, because the DNS server may
+  have died with a node.
 - A name with one address stays as it is, and each of its connections looks it up.
 - Several addresses may lead to one node. So `NodeAddress.node` keeps the name, and whatever is saved uses it.
 """
 
 import ipaddress
+import math
 import socket
 import threading
 import time
@@ -32,6 +34,9 @@ class _Lookup(NamedTuple):
     ended_s: float
 
 
+_NEVER = _Lookup([], "", -math.inf)
+
+
 class Resolver:
     """Threads may share it. It has no lock, because a race costs only a second lookup."""
 
@@ -44,20 +49,23 @@ class Resolver:
         """Replace each name by the addresses that are known for it. This never waits."""
         expanded = list[NodeAddress]()
         for address in addresses:
-            lookup = self._lookups.get(address.node)
-            if address.ip or lookup is None or len(lookup.ips) < 2:
+            lookup = self._lookups.get(address.node, _NEVER)
+            if address.ip or len(lookup.ips) < 2:
                 expanded.append(address)
             else:
                 expanded += [replace(address, ip=ip) for ip in lookup.ips]
         return list(dict.fromkeys(expanded))
 
     def prepare(self, address: NodeAddress) -> bool:
-        """Look a name up if that is due. Wait only for its first lookup, and return whether this was it."""
-        lookup = self._lookups.get(address.node)
-        if lookup is None and _name_in(address.node):
+        """Look a name up if that is due. Wait only while it has no address, and return whether it got one."""
+        if not _name_in(address.node):
+            return False
+        lookup = self._lookups.get(address.node, _NEVER)
+        age_s = time.monotonic() - lookup.ended_s
+        if not lookup.ips and age_s > _FRESH_S:
             self._look_up(address.node)
-            return True
-        if lookup is not None and time.monotonic() - lookup.ended_s >= REFRESH_S:
+            return bool(self._lookups[address.node].ips)
+        if age_s >= REFRESH_S:
             self.refresh(address)
         return False
 
@@ -79,8 +87,8 @@ class Resolver:
 
     def to_dial(self, address: NodeAddress) -> NodeAddress:
         """Add the result of a lookup that has just ended. Raises NodeUnreachable if that has failed."""
-        lookup = self._lookups.get(address.node)
-        if address.ip or lookup is None or time.monotonic() - lookup.ended_s > _FRESH_S:
+        lookup = self._lookups.get(address.node, _NEVER)
+        if address.ip or time.monotonic() - lookup.ended_s > _FRESH_S:
             return address
         if lookup.error:
             raise no_answer(address, OSError(lookup.error))
@@ -89,7 +97,7 @@ class Resolver:
         return address
 
     def _look_up(self, url: str) -> None:
-        before = self._lookups[url].ips if url in self._lookups else []
+        before = self._lookups.get(url, _NEVER).ips
         try:
             found = _ips_of(_name_in(url))
         except OSError as error:

@@ -150,7 +150,7 @@ class Streams:
         )
         timeout_s = min(self._timeout_s, SILENCE_S)
         with self._transport.open(
-            address, request, timeout_s, self._addresses, on_socket=self._hold
+            address, request, timeout_s, self._addresses, on_socket=self._hold, closed=self._closed
         ) as response:
             try:
                 self.choice.connected()
@@ -180,18 +180,25 @@ class Streams:
             self._socket_pid = os.getpid()
 
     def _read(self, response: NodeResponse) -> Iterator[list[bytes]]:
-        has_others = len(self._candidates) > 1
         for number, some in enumerate(lines(response.read_some)):
             if number == 0:
-                interval_s = decode_event(some[0]).interval_s
-                is_quick = has_others and interval_s > 0
-                response.wait_patiently(KEEPALIVES_MISSED_MAX * interval_s if is_quick else SILENCE_S)
+                response.wait_patiently(self._silence_max_s(decode_event(some[0]).interval_s))
             # The search only saves decoding each record twice.
             events = [decode_event(line) for line in some if b'"keepalive"' in line]
             keepalives = [event for event in events if event.interval_s]
-            if keepalives and self._should_leave(keepalives[-1].trouble):
-                return
+            if keepalives:
+                # A stream can last for days, in which its name may gain addresses.
+                self._transport.health.resolver.prepare(self._address)
+                response.wait_patiently(self._silence_max_s(keepalives[-1].interval_s))
+                if self._should_leave(keepalives[-1].trouble):
+                    return
             yield some
+
+    def _silence_max_s(self, interval_s: float) -> float:
+        has_others = len(self._transport.health.resolver.expand(self._addresses)) > 1
+        if has_others and interval_s > 0:
+            return KEEPALIVES_MISSED_MAX * interval_s
+        return SILENCE_S
 
     def _should_leave(self, trouble: str) -> bool:
         health = self._transport.health

@@ -13,6 +13,7 @@ bridges ask `policy.decide` too. docs/reference/failover.md has the rules.
 import math
 import os
 import socket
+import threading
 import time
 import weakref
 from collections.abc import Callable, Generator, Sequence
@@ -70,10 +71,12 @@ class Transport:
         addresses: Sequence[NodeAddress],
         *,
         on_socket: Callable[[socket.socket], None] | None = None,
+        closed: threading.Event | None = None,
     ) -> AbstractContextManager[NodeResponse]:
         """Send a request to one node, for a caller that fails over by itself. See `Exchange`."""
         exchange = self._exchange(address, request, timeout_s, addresses)
         exchange.on_socket = on_socket
+        exchange.closed = closed
         return exchange.open()
 
     @contextmanager

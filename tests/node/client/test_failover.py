@@ -5,6 +5,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 
@@ -232,3 +233,16 @@ def test_a_script_without_logging_prints_no_failure_but_still_an_outdated_answer
         line = [sys.executable, "-c", program, str(free_port()), mock.url]
         (warning,) = subprocess.run(line, cwd=ROOT, capture_output=True, text=True).stderr.splitlines()
     assert "may be outdated" in warning
+
+
+def test_closing_a_watch_before_its_answer_blames_no_node(caplog):
+    with mock_node() as mock:
+        mock.may_answer.clear()
+        before = set(threading.enumerate())
+        with Client(mock.url).watch(since="all") as watch:
+            watch.next(0)
+            wait_until(lambda: mock.requests, "the request has arrived")
+            (reader,) = (each for each in set(threading.enumerate()) - before if each.name == "dayfly watch")
+        reader.join(30)
+        assert not reader.is_alive()
+    assert mock.url not in caplog.text

@@ -9,6 +9,7 @@ import pytest
 
 from dayfly import Client, NodeUnreachable
 from node.client.resolver import Resolver
+from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.node.client.mock_node import mock_node
 from tests.processes import cluster, free_port, wait_until
@@ -34,6 +35,10 @@ def dns(monkeypatch):
         lambda: not any(each.name.startswith("dayfly") for each in set(threading.enumerate()) - before),
         "the client's threads have ended",
     )
+
+
+def is_looking_up():
+    return any(each.name == "dayfly-dns" for each in threading.enumerate())
 
 
 @pytest.mark.heavy
@@ -106,3 +111,34 @@ def test_an_old_lookup_is_renewed_and_keeps_the_order(dns, monkeypatch):
         resolver.prepare(addresses[0])
     wait_until(lambda: len(resolver.expand(addresses)) == 3, "the new address is known")
     assert [each.ip for each in resolver.expand(addresses)] == ["127.0.0.3", "127.0.0.4", "127.0.0.5"]
+
+
+def test_a_name_that_is_unknown_at_the_start_is_expanded_at_once(dns, monkeypatch, caplog):
+    """After a power cut, a service may start before its DNS server."""
+    caplog.set_level("INFO", "dayfly.client")
+    monkeypatch.setattr("node.client.resolver._FRESH_S", -1)
+    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 3600)
+    with mock_node() as mock:
+        url = f"http://all.test:{mock.server_port}"
+        client = Client(url)
+        with pytest.raises(NodeUnreachable, match="unknown name"):
+            client.show("/")
+        wait_until(lambda: not is_looking_up(), "the lookup after the failure has ended")
+        dns["all.test"] = ["127.0.0.1", "127.0.0.3"]
+        client.show("/")
+    assert f"{url} [127.0.0.1] is back" in caplog.messages
+
+
+def test_a_running_watch_learns_the_new_addresses_of_its_name(dns, monkeypatch):
+    monkeypatch.setattr("node.client.stream.KEEPALIVE_S", 1)
+    monkeypatch.setattr("node.client.resolver.REFRESH_S", 0)
+    dns["all.test"] = ["127.0.0.1"]
+    with lone_node("--http-host", "all.test") as node:
+        client = Client(f"all.test:{node.port}")
+        node.post("x")
+        with client.watch(since="all") as watch:
+            assert watch.next(30)
+            wait_until(lambda: not is_looking_up(), "the lookups of the start have ended")
+            dns["all.test"] = ["127.0.0.1", "127.0.0.3"]
+            expand = client.transport.health.resolver.expand
+            wait_until(lambda: watch.next(0) is None and len(expand(client.addresses)) == 2, "both are known")
