@@ -56,8 +56,10 @@ class Repeat(Enum):
 class Request(msgspec.Struct, frozen=True):
     """A request that `is_long`, such as a transfer, neither waits for others nor delays them.
 
-    One that also `is_stream` does so until its response begins. Until then it counts towards the node's limit
-    on connections from one address, which a hundred watches that start together would exceed.
+    Any other waits for its turn, and gives that up after a silence, since it has turned out to be long.
+
+    One that `keeps_turn` always waits, and delays others until its response begins. Otherwise a hundred
+    watches would pile up at a busy node, and exceed its limit on connections from one address.
     """
 
     method: str
@@ -66,7 +68,7 @@ class Request(msgspec.Struct, frozen=True):
     headers: Mapping[str, str]
     repeat: Repeat
     is_long: bool = False
-    is_stream: bool = False
+    keeps_turn: bool = False
 
 
 class NodeLost(NodeSilent):
@@ -150,7 +152,7 @@ class Exchange(msgspec.Struct, kw_only=True):
         return response
 
     def _wait_for_turn(self) -> None:
-        if self.request.is_long and not self.request.is_stream:
+        if self.request.is_long and not self.request.keeps_turn:
             return
         self._turn = threading.Event()
         self.pool.enqueue(self.address, self._turn)
@@ -256,7 +258,8 @@ class Exchange(msgspec.Struct, kw_only=True):
             self.health.heard(self.address)
         elif self.request.repeat is Repeat.ANY_TIME:
             self._leave_if_lost()
-        self._end_turn()  # The request has turned out to be a long one.
+        if not self.request.keeps_turn:
+            self._end_turn()
 
     def _leave_if_lost(self, wait_s: float = 0.0) -> None:
         if self.health.is_lost(self.address, self.addresses, wait_s):

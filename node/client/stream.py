@@ -137,7 +137,7 @@ class Streams:
         """Send a short request to the current node."""
         if self._closed.is_set():
             raise NodeUnreachable("the watch is closed")
-        request = Request("GET", path, None, {"accept": JSON, **headers}, Repeat.ANY_TIME)
+        request = Request("GET", path, None, {"accept": JSON, **headers}, Repeat.ANY_TIME, keeps_turn=True)
         with self._transport.open(self._address, request, self._timeout_s, self._addresses) as response:
             yield response
 
@@ -146,7 +146,7 @@ class Streams:
         address = self._address
         path = with_query("/v1/stream", {**query, "keepalive": KEEPALIVE_S})
         request = Request(
-            "GET", path, None, {"accept": NDJSON}, Repeat.ANY_TIME, is_long=True, is_stream=True
+            "GET", path, None, {"accept": NDJSON}, Repeat.ANY_TIME, is_long=True, keeps_turn=True
         )
         timeout_s = min(self._timeout_s, SILENCE_S)
         with self._transport.open(

@@ -14,7 +14,7 @@ import trio
 
 import dayfly
 from dayfly import AsyncClient, Client, NodeRefused
-from node.client import event_loop, exchange
+from node.client import event_loop
 from tests.api.nodes import lone_node
 from tests.node.client.mock_node import mock_node
 from tests.processes import wait_until
@@ -170,23 +170,7 @@ def test_a_cancelled_upload_stops(node, loop):
 
 @pytest.mark.heavy
 @both
-def test_a_hundred_watches_starve_nobody(node, loop, monkeypatch):
-    """The first streams stall between connect and request, as on a busy machine. A node takes 64 of those."""
-    send = exchange.send_unchecked
-    stalled = []
-    released = threading.Event()
-
-    def send_late(address, connection, method, path, *rest):
-        if path.startswith("/v1/stream"):
-            stalled.append(connection)
-            released.wait(1.5)
-            if stalled[-1] is connection:  # No further stream connects.
-                released.set()
-            released.wait()
-        return send(address, connection, method, path, *rest)
-
-    monkeypatch.setattr(exchange, "send_unchecked", send_late)
-
+def test_a_hundred_watches_starve_nobody(node, loop):
     async def main():
         client = AsyncClient(node.url)
         got = []

@@ -5,6 +5,7 @@ import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 
@@ -79,6 +80,21 @@ def test_long_waits_hold_back_no_request(monkeypatch):
         wait_until(lambda: len(mock.requests) == len(paths), "all requests have arrived")
         mock.may_answer.set()
         assert list(answers) == [{}] * len(paths)
+
+
+@pytest.mark.parametrize("since", ["now", "all"])
+def test_watches_queue_while_their_node_stalls(monkeypatch, since):
+    """Otherwise a hundred of them pile up at a busy node, which resets those beyond its limit."""
+    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 0.01)
+    with mock_node() as mock, ExitStack() as stack:
+        mock.may_answer.clear()
+        client = Client(mock.url)
+        for _ in range(CONNECTIONS_MAX + 1):
+            watch = stack.enter_context(client.watch(since=since))
+            watch.next(0)
+        wait_until(lambda: len(mock.requests) >= CONNECTIONS_MAX, "the first requests have arrived")
+        assert watch.next(0.1) is None
+        assert len(mock.requests) == CONNECTIONS_MAX
 
 
 @pytest.mark.heavy

@@ -204,8 +204,9 @@ def test_a_silent_node_is_left_although_the_other_answers_probes_slowly(monkeypa
 
 def test_a_full_node_is_left_although_all_probes_are_slow(monkeypatch):
     monkeypatch.setattr("node.client.health.PROBE_S", 0.35)
+    monkeypatch.setattr("node.client.health.PROBE_STEP_S", 60)
     with mock_node(200, {"dayfly-health": "full"}) as full, mock_node() as far:
-        full.probe_s = 3
+        full.probe_s = 15
         far.probe_s = 0.5
         assert serving(Client(full.url, far.url)) == far.url
 
