@@ -60,7 +60,9 @@ def test_only_a_trusted_proxy_can_claim_https() -> None:
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[NodeProcess]:
-    with cluster("--trusted-proxy", "127.0.0.1", "--post-rate", "20", "--read-token", "eye") as nodes:
+    with cluster("--trusted-proxy", "127.0.0.1", "--post-rate", "2", "--read-token", "eye") as nodes:
+        # Both rates are so low that a client on a busy machine still exceeds them.
+        nodes.constants["api.access.rules.GUESSES_PER_S"] = 0.001
         yield nodes.add(multicast=False).wait_ready()
 
 
@@ -79,7 +81,7 @@ def connect(node, source="127.0.0.1"):
 def test_clients_that_share_a_connection_have_their_own_limits(node, path, n) -> None:
     with connect(node) as one:
         assert [ask(one, "POST", path, f"192.0.{n}.1", "x", "old") for _ in range(11)] == [401] * 10 + [429]
-        assert any(ask(one, "POST", path, f"192.0.{n}.2", "x") == 429 for _ in range(2000))
+        assert any(ask(one, "POST", path, f"192.0.{n}.2", "x") == 429 for _ in range(200))
         assert ask(one, "POST", path, f"192.0.{n}.3", "x") in (200, 201)
 
 
