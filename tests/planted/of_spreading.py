@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from cluster.broadcast import dissemination, origin_watch
+from cluster.broadcast import dissemination
 from cluster.broadcast.dissemination import Dissemination
 from cluster.broadcast.pull import Pull
 from cluster.engine.engine import Engine
@@ -27,8 +27,8 @@ def no_relay_after_a_duplicate(patch: pytest.MonkeyPatch) -> None:
     """If a message contains a known record, do not announce its other records."""
     received = Dissemination.received
 
-    def tell_nobody(self: Dissemination, event: io.RecordsReceived, now: Now) -> list[Effect]:
-        return received(self, replace(event, of_page=event.of_page or bool(event.admitted.known)), now)
+    def tell_nobody(self: Dissemination, event: io.RecordsReceived, *rest: object) -> list[Effect]:
+        return received(self, replace(event, of_page=event.of_page or bool(event.admitted.known)), *rest)
 
     patch.setattr(Dissemination, "received", tell_nobody)
 
@@ -75,7 +75,7 @@ def full_outbox_loses(patch: pytest.MonkeyPatch) -> None:
 
 def silence_is_trusted(patch: pytest.MonkeyPatch) -> None:
     """Announce the last records of a peer only when its link ends."""
-    patch.setattr(origin_watch, "ORIGIN_SILENCE_S", 1e9)
+    patch.setattr("cluster.engine.engine.ORIGIN_SILENCE_S", 1e9)
 
 
 def every_mesh_is_full(patch: pytest.MonkeyPatch) -> None:
