@@ -44,6 +44,10 @@ _TONE_MAP: Final = (
     "zscale=t=linear:npl=100,format=gbrpf32le,zscale=p=bt709,tonemap=hable:desat=0,"
     "zscale=t=bt709:m=bt709:r=tv"
 )
+# JPEG has only the matrix of BT.601. Without the flags, the way through RGB darkens the picture.
+_TO_JPEG: Final = (
+    "scale=flags=accurate_rnd+full_chroma_int,format=rgb24,scale=out_color_matrix=bt601,format=yuvj420p"
+)
 _COPIED_PROFILES: Final = ("Constrained Baseline", "Baseline", "Main", "High")
 # The primaries and the transfer that usually go with each colour matrix.
 _MATRICES: Final = {
@@ -167,10 +171,7 @@ def poster_arguments(source: str, duration_s: float) -> list[str]:
     """Return the arguments that save one frame as the preview image."""
     # Skip the beginning of the video, which is often black.
     reading = ("-nostdin", *INPUT_OPTIONS, "-ss", f"{duration_s / 10:.3f}", "-i", f"file:{source}")
-    colours = (
-        "-vf",
-        "format=rgb24,scale=out_color_matrix=bt601,format=yuvj420p",
-    )  # JPEG has only this matrix
+    colours = ("-vf", _TO_JPEG)
     return [*reading, *colours, "-frames:v", "1", "-q:v", "4", "-f", "image2", "-update", "1", POSTER_NAME]
 
 
