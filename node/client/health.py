@@ -155,7 +155,7 @@ class NodeHealth:
     def is_lost(self, address: NodeAddress, addresses: Sequence[NodeAddress], wait_s: float = 0.0) -> bool:
         """Return whether this node fails a probe while another answers.
 
-        This takes at most `PROBE_S`, or `wait_s` if that is longer and the probes have not decided yet.
+        On a fast link this takes at most `PROBE_S`, or `wait_s` if that is longer and all are still silent.
         If all are silent, the cause may be the client's own network, and leaving the node would not help.
         """
         others = self._others(address, addresses)
@@ -183,6 +183,9 @@ class NodeHealth:
                 return False
             self._start_probes(others)
             self._changed.wait_for(is_decided, began_s + PROBE_S - time.monotonic())
+            if any(self._known[each.label].heard_s >= known.doubted_s for each in others):
+                # The link is slow, but the decision is near. The caller would ask again only after `QUIET_S`.
+                wait_s = max(wait_s, PROBE_STEP_S)
             self._changed.wait_for(
                 lambda: is_decided() or self._is_outrun(address, others), began_s + wait_s - time.monotonic()
             )
