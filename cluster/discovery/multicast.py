@@ -30,7 +30,7 @@ def own_addresses() -> list[str]:
     ips = [ip for adapter in ifaddr.get_adapters() for ip in adapter.ips]
     ipv4 = [ip.ip for ip in ips if isinstance(ip.ip, str) and not is_loopback(ip.ip)]
     ipv6 = [ip.ip[0] for ip in ips if not isinstance(ip.ip, str) and not ip.ip[2] and ip.ip[0] != "::1"]
-    return ipv4 or ipv6
+    return list(dict.fromkeys(ipv4 or ipv6))  # Several interfaces can have the same address.
 
 
 class Discovery:

@@ -5,11 +5,12 @@ import socket
 import subprocess
 import sys
 
+import ifaddr
 import pytest
 import trio
 
 from cluster.discovery.beacon import Beacon, BeaconCodec, open_beacon_key
-from cluster.discovery.multicast import LOOPBACK_INTERFACE, Discovery
+from cluster.discovery.multicast import LOOPBACK_INTERFACE, Discovery, own_addresses
 from tests.foreign import need
 from tests.processes import ROOT
 
@@ -17,6 +18,14 @@ GROUP = "239.255.77.79"
 
 
 def ignore(beacon: Beacon, source: str) -> None: ...
+
+
+def test_an_address_of_several_interfaces_is_listed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A server often gives all its point-to-point tunnels the same address."""
+    addresses = {"lo": "127.0.0.1", "eth0": "192.0.2.7", "tun0": "10.8.0.1", "tun1": "10.8.0.1"}
+    adapters = [ifaddr.Adapter(name, name, [ifaddr.IP(ip, 32, name)]) for name, ip in addresses.items()]
+    monkeypatch.setattr(ifaddr, "get_adapters", lambda: adapters)
+    assert own_addresses() == ["192.0.2.7", "10.8.0.1"]
 
 
 async def test_interfaces_may_come_and_go() -> None:
