@@ -36,6 +36,26 @@ def test_a_node_that_cannot_reach_the_receiver_gives_way():
     each_came_once(cluster)
 
 
+@pytest.mark.parametrize(("have_all_failed", "state"), [(False, "up"), (True, "failing")])
+def test_a_node_that_was_offline_does_not_leave_the_rule_failing(have_all_failed, state):
+    """Its alert has expired when it returns, so no later request ends the failure."""
+    cluster = NotifyCluster()
+    sender, _, shop = cluster.in_line()
+    cluster.cut(shop)
+    cluster.receiver.unreachable.add(shop.machine)
+    cluster.post(shop, ttl="30")
+    if have_all_failed:
+        cluster.receiver.is_unreachable = True
+        cluster.post(sender, ttl="30")
+    cluster.run(25)
+    assert shop.view().state == "failing"
+    cluster.run(15)
+    cluster.heal()
+    cluster.run(40)
+    assert sender.view().last_error == "cannot connect"
+    assert [(host.view().state, host.view().waiting) for host in cluster.first] == [(state, 0)] * 3
+
+
 @pytest.mark.heavy
 def test_nothing_is_lost_while_the_receiver_is_away():
     cluster = NotifyCluster()

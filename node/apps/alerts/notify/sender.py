@@ -463,14 +463,30 @@ class RuleSender:
             return None
         return self.failing_since()
 
+    def _has_only_a_standby_failed(self) -> bool:
+        """Return whether nothing waits, and the sender had no part in the failure to connect.
+
+        A node that is offline fails to send its own notices. Its return makes them needless, so no success
+        would end that failure.
+        """
+        line = self._election.line
+        failure = self._retry.last_failure
+        if not line or failure is None or self.backlog or self.rule.every_ms:
+            return False
+        if failure.refusals or failure.is_unanswered:
+            return False
+        # A node that has started since the failure began has a ticket without an error, which proves nothing.
+        return not line[0].error and line[0].taken < failure.failing_since
+
     def status(self) -> SenderStatus:
         line = self._election.line
         failure = self._retry.last_failure
         error = failure.error if failure else ""
         if self._election.empty_since_ms is not None:
             error = self.cannot_send or "no node can send it"
+        is_up = self.failing_since() is None or self._has_only_a_standby_failed()
         return SenderStatus(
-            state="up" if self.failing_since() is None else "failing",
+            state="up" if is_up else "failing",
             sender=line[0].name if line else "",
             nodes=[(ticket.name, ticket.error) for ticket in line],
             waiting=len(self.backlog),
