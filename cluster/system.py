@@ -79,7 +79,7 @@ def wake_after(sock: "trio.socket.SocketType", count: int) -> None:
 
 def kernel_rtt_s(sock: "trio.socket.SocketType") -> float:
     """Return the least round trip that TCP has measured, or infinity if the kernel does not tell."""
-    if sys.platform == "linux":
+    if sys.platform == "linux" and hasattr(socket, "TCP_INFO"):
         with suppress(OSError, struct.error):
             info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_MIN_RTT.size)
             (rtt_us,) = _TCP_INFO_MIN_RTT.unpack(info)
