@@ -250,6 +250,19 @@ def test_a_near_miss_is_refused_with_the_right_path(node, line, body, right, que
     assert node.records == before
 
 
+def test_a_near_miss_with_a_long_body_does_not_become_an_attachment(node):
+    before = node.records
+    answer = node.ask("POST", "/PostNewData", json.dumps({"id": "long", "raw": "é" * 400_000}))
+    assert answer.status == 404
+    assert "the path is exactly /postNewData" in answer.body.decode()
+    assert node.records == before
+
+
+def test_a_long_file_of_other_json_is_attached_to_such_a_topic(node):
+    answer = node.ask("POST", "/PostNewData", json.dumps({"text": "é" * 400_000}))
+    assert json.loads(answer.body)["attachment"]["size"] > 2_400_000
+
+
 @pytest.mark.parametrize(
     ("line", "body", "message"),
     [

@@ -69,7 +69,7 @@ class Publishing:
         The answer's `warning` names ignored fields and an ended check, or has `ONE_COPY`.
         """
         if not sent.is_get:
-            refuse_near_miss(sent.series or sent.topic, sent.body)
+            refuse_near_miss(sent.series or sent.topic, sent.body, is_whole=sent.rest is None)
         try:
             return await self._publish_leniently(sent)
         except Problem as problem:
