@@ -2,6 +2,7 @@
 
 import pickle
 import pydoc
+import re
 
 import pytest
 
@@ -13,8 +14,9 @@ def test_dir_and_help_show_the_public_names():
     assert [name for name in dir(dayfly) if not name.startswith("__")] == dayfly.__all__
     assert dayfly.__version__ == VERSION
     page = pydoc.plain(pydoc.render_doc(dayfly))
-    for text in ("class Client(", "run_node(*", "async post(self, raw"):
-        assert text in page
+    # Newer Pythons wrap a long signature.
+    for signature in (r"class Client\(", r"run_node\([\s|]*\*", r"async post\([\s|]*self,[\s|]*raw"):
+        assert re.search(signature, page)
 
 
 @pytest.mark.parametrize(
