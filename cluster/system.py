@@ -21,6 +21,9 @@ NO_LINGER: Final = struct.pack("HH" if sys.platform == "win32" else "ii", 1, 0)
 # A Linux option that Python has no constant for. At 0, a socket receives only the groups that it joined.
 _IP_MULTICAST_ALL: Final = 49
 
+# Linux's numbers for options that conda-forge's Python has no constant for.
+_LINUX_OPTIONS: Final = {"TCP_NOTSENT_LOWAT": 25}
+
 # Linux's `struct tcp_info` up to `tcpi_min_rtt`, which is in microseconds.
 _TCP_INFO_MIN_RTT: Final = struct.Struct("148xI")
 
@@ -66,6 +69,8 @@ def tune(sock: "socket.socket | trio.socket.SocketType", level: int, option: str
     not on the platform that it runs on.
     """
     number = getattr(socket, option, None)
+    if number is None and sys.platform == "linux":
+        number = _LINUX_OPTIONS.get(option)
     if number is not None:
         with suppress(OSError):
             sock.setsockopt(level, number, value)

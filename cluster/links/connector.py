@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from socket import IPPROTO_TCP
 
 import trio
 from cachetools import LRUCache
@@ -20,7 +21,7 @@ from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import DialFailed
 from cluster.protocol.messages import Hello
 from cluster.protocol.replica import Replica
-from cluster.system import kernel_rtt_s
+from cluster.system import kernel_rtt_s, tune
 from eventbus.log import Logger
 
 _log = Logger("dayfly.cluster")
@@ -29,6 +30,10 @@ _log = Logger("dayfly.cluster")
 HANDSHAKE_RTTS = 4
 
 REFUSALS_MAX = 64
+
+# Pings and urgent records can overtake only what waits in the outbox, so the kernel may hold little that it
+# has not sent. trio sets the same limit, but only if Python has the constant.
+UNSENT_BYTES_MAX = 16 * 1024
 
 
 class Connector:
@@ -177,6 +182,7 @@ class Connector:
             address = format_address(address, theirs.port)
         self.refusals.pop(address, None)
         self.refusals.pop(host, None)  # noted without a port if the peer was refused before its hello
+        tune(stream.socket, IPPROTO_TCP, "TCP_NOTSENT_LOWAT", UNSENT_BYTES_MAX)
         return Link(
             connection,
             theirs,

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 # Written but unread bytes: about Linux's default for both socket buffers together.
 SOCKET_BYTES = 256 * 1024
 
-# trio sets `TCP_NOTSENT_LOWAT`, so a write waits while the kernel holds so much that it has not sent.
+# A link has `TCP_NOTSENT_LOWAT`, so a write waits while the kernel holds so much that it has not sent.
 UNSENT_BYTES = 16 * 1024
 
 RETRANSMIT_S = 0.3

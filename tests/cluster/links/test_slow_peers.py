@@ -1,6 +1,9 @@
 """A real node sends urgent records first, and pages ahead. The simulator has its own copy of this wiring."""
 
+import socket
+
 import pytest
+import trio
 
 from cluster.protocol.messages import PAGES_AHEAD_FEATURE, PAGES_AHEAD_MAX, Fetch, Page, Push
 from tests.cluster.peer import ScriptedPeer, config, running, until
@@ -20,7 +23,11 @@ async def next_of(peer, kind):
     return message
 
 
-async def test_a_retraction_overtakes_the_records_that_wait():
+@pytest.mark.parametrize("python", ["as it is", "without TCP_NOTSENT_LOWAT"])
+async def test_a_retraction_overtakes_the_records_that_wait(python, monkeypatch):
+    if python == "without TCP_NOTSENT_LOWAT":
+        monkeypatch.delattr(socket, "TCP_NOTSENT_LOWAT", raising=False)
+        monkeypatch.delattr(trio.socket, "TCP_NOTSENT_LOWAT", raising=False)
     async with running(config()) as node:
         peer = await ScriptedPeer.linked(node)
         node.submit("old", "text", None)
