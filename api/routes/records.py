@@ -33,6 +33,7 @@ from api.routes.posting import (
     retract_one,
 )
 from node.admission import PostedRecord
+from node.admission.posts import ID_SCHEMA
 from node.core import Core
 from validator import ID_BYTES_MAX, Record
 from validator.series import is_readable
@@ -41,7 +42,7 @@ ID = Parameter(
     "id",
     "path",
     f"Id of the record, percent-encoded: up to {ID_BYTES_MAX} bytes of UTF-8 without control characters.",
-    {"type": "string", "minLength": 1, "maxLength": ID_BYTES_MAX, "pattern": r"^[^\x00-\x1f\x7f-\x9f]+$"},
+    {"type": "string", "minLength": 1, **ID_SCHEMA},
 )
 _SIGNATURE = Parameter(
     "Dayfly-Signature",

@@ -8,6 +8,9 @@ import msgspec
 from validator import ID_BYTES_MAX, Record, Verdict
 from validator.record import RESERVED_PREFIXES
 
+# For the OpenAPI document only. The validator checks ids, and counts their bytes.
+ID_SCHEMA = {"maxLength": ID_BYTES_MAX, "pattern": r"^[^\x00-\x1f\x7f-\x9f]+$"}
+
 
 class PostResult(Enum):
     STORED = "stored"
@@ -32,9 +35,7 @@ class PostedRecord(msgspec.Struct, frozen=True, gc=False):
     """
 
     raw: Annotated[str, msgspec.Meta(extra_json_schema={"minLength": 1})]
-    id: Annotated[str, msgspec.Meta(min_length=1, extra_json_schema={"maxLength": ID_BYTES_MAX})] | None = (
-        None
-    )
+    id: Annotated[str, msgspec.Meta(min_length=1, extra_json_schema=ID_SCHEMA)] | None = None
     signature: str | None = None
     attributes: dict[str, str] | None = None
     ttl: str | int | None = None

@@ -137,7 +137,10 @@ def test_the_types_in_the_document_are_those_that_parse(document: dict[str, Any]
     posted = document["components"]["schemas"]["PostedRecord"]
     assert posted["required"] == ["raw"]
     assert posted["properties"].keys() == {"raw", "id", "signature", "attributes", "ttl"}
-    assert {"type": "string", "minLength": 1, "maxLength": 256} in posted["properties"]["id"]["anyOf"]
+    (id,) = [each for each in posted["properties"]["id"]["anyOf"] if each["type"] == "string"]
+    assert (id["minLength"], id["maxLength"]) == (1, 256)
+    assert re.search(id["pattern"], "alerts/Tür")
+    assert not re.search(id["pattern"], "a\tb")
     post = document["paths"]["/v1/records"]["post"]
     assert post["requestBody"]["content"]["application/json"]["schema"]["$ref"].endswith("/PostedRecord")
     assert {p["name"] for p in post["parameters"]} == {"wait", "timeout", "ttl", "Dayfly-Title"}
