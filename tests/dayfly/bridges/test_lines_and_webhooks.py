@@ -18,7 +18,7 @@ from node.client import Client, ReceivedRecord
 from node.http_client.retry_after import asked_pause_s
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND, dayfly
-from tests.processes import NodeProcess, wait_until
+from tests.processes import NodeProcess, free_port, wait_until
 from tests.programs import hook, running
 from validator import Record
 
@@ -104,6 +104,14 @@ def send_all(url: str, *records: Record) -> None:
     for each in records:
         received = ReceivedRecord(each.id, each.raw, "", each.time_stamp, 2**62, each.digest.hex(), 1)
         assert trio.run(webhook.send, received) is None
+
+
+def test_a_receiver_that_is_down_does_not_count_against_the_record() -> None:
+    webhook = Sender(f"http://127.0.0.1:{free_port()}/secret-path", SECRET, lambda: 0, plain=False)
+    failure = trio.run(webhook.send, ReceivedRecord("a", "x", "", 0, 2**62, "00", 1))
+    assert (failure.unreachable, failure.final) == (True, False)
+    assert "127.0.0.1 does not answer" in str(failure)
+    assert "secret-path" not in str(failure)
 
 
 def test_each_event_has_its_own_webhook_id_without_a_dot() -> None:

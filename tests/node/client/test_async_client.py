@@ -110,9 +110,23 @@ def test_results_errors_and_progress_reach_the_loop(node, loop):
                 io.BytesIO(b"x"), id="f", on_progress=lambda _: threads.add(threading.get_ident())
             )
             assert threads == {threading.get_ident()}
+            assert not values.is_first_pass_done
             assert await values.first_pass(30) == {}
+            assert values.is_first_pass_done
             await client.set("flags/dark", "on")
             assert await anext(values) == ("flags/dark", await client.newest("flags/dark"))
+
+        with AsyncClient(node.url) as client, client.watch(since="all", prefix="a/") as watch:
+            assert (await anext(watch)).id == "a/1"
+            assert not watch.is_silent
+            position = watch.position()
+            await client.post("z", id="a/2")
+            with client.watch(prefix="a/", resume=position) as resumed:
+                # A position may repeat a record, but misses none.
+                record = await anext(resumed)
+                if record.id == "a/1":
+                    record = await anext(resumed)
+                assert record.id == "a/2"
 
     loop.run(main)
 
