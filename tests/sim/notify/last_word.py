@@ -6,6 +6,7 @@ The truth is the state that `dayfly status` shows: that of each check, and wheth
 from functools import partial
 from random import Random
 
+from node.apps.alerts.checks.messages import back_text
 from node.delivery.failure import Failure
 from tests.sim import checks
 from tests.sim.lasting.cluster import DAY_S, every
@@ -49,12 +50,12 @@ class LastWordRun:
         self.rng = rng = Random(f"last word {seed}")
         skew_ms = rng.choice((0, 300, 5_000, 20_000))
         offsets_ms = [rng.randint(-skew_ms, skew_ms) for _ in range(rng.choice(self.sizes))]
-        self.house = self._new_house(
-            offsets_ms, rng.choice((NTFY, WEBHOOK)), seed=seed, ttl_s=TTL_S, watch=watch
-        )
+        self._url = rng.choice((NTFY, WEBHOOK))
+        self.house = self._new_house(offsets_ms, self._url, seed=seed, ttl_s=TTL_S, watch=watch)
         self.world, self.receiver = self.house.world, self.house.receiver
         self._failures = (0, 0, 1, 2)[seed % 4]
         self._is_polling = True
+        self._retracted = set()
         self._ends = []  # of the faults that last
         self._backups = {host.machine: [(self.house.backup(host), 0)] for host in self.house.first}
         self._knowers = []  # for each message, the machines that can know of it
@@ -109,6 +110,7 @@ class LastWordRun:
             house.release(host, rng.choice((name, "jobs/", "nodes/")))
         elif action == "retract":
             house.retract_check(host, name)
+            self._retracted.add(name)
         elif action == "define":
             house.watch(host, name, self.schedules[name], self._failures)
 
@@ -277,7 +279,16 @@ class CalmLastWordRun(LastWordRun):
     def run(self):
         totals = super().run()
         corrections = [record for record in self.receiver.records() if record.digest not in self.world.posted]
-        unexpected = [record.raw for record in corrections if "no longer watched" not in record.raw]
-        if unexpected or self.house.last_words()[1]:
-            raise Violation(f"needless: {unexpected} in {self.house.phone()}")
+        # A check that is defined anew before its end is sent is up, and the correction says so.
+        ends = {back_text(name) for name in self._retracted}
+        unexpected = [
+            record.raw
+            for record in corrections
+            if "no longer watched" not in record.raw and record.raw not in ends
+        ]
+        _, needless = self.house.last_words()
+        if self._url == WEBHOOK:  # It gets every recovery, also if no alarm was raised.
+            del needless["ends without trouble"]
+        if unexpected or needless:
+            raise Violation(f"needless: {unexpected} and {dict(needless)} in {self.house.phone()}")
         return totals
