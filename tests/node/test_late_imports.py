@@ -46,7 +46,7 @@ async def test_an_encoder_that_cannot_be_loaded_ends_the_try_and_not_the_node(mo
     for module in ("node.apps.media.probe", "node.apps.media.encoder"):
         monkeypatch.setitem(sys.modules, module, None)
     job, on_end = Mock(), Mock()
-    worker = Worker(Mock(), SimpleNamespace(jobs={}), Mock(), Mock(), lambda: Now(0.0, 0), on_end)
+    worker = Worker(Mock(), SimpleNamespace(jobs={}), Mock(), Mock(), Mock(), lambda: Now(0.0, 0), on_end)
     worker.encodings[job] = RunningEncoder()
     await worker._work(job, Mock())
     assert on_end.call_args.args[1].detail == "internal error (ModuleNotFoundError)"

@@ -104,6 +104,9 @@ class Studio(Host):
     def is_lost(self, id: str) -> bool:
         return id in self.lost
 
+    def may_lack_records(self) -> bool:
+        return self.is_full() or self.engine.full_stores.lacks_records
+
     def fetch(self, id: str) -> bool:
         if id not in self.lost:
             self._later(0.5, partial(self.lacks.discard, id))

@@ -234,6 +234,25 @@ def test_a_video_is_encoded_again_if_its_files_died_with_their_node(part: str) -
     assert not violations(world)
 
 
+@pytest.mark.parametrize(("case", "attempt"), [("dead", "2-"), ("alive", "1-"), ("full store", "1-")])
+def test_a_result_whose_file_has_no_record_is_replaced_only_if_that_cannot_come(
+    case: str, attempt: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The result has reached the other node, but the record of its file has not."""
+    world, nodes = started(2)
+    nodes[0].upload("video", 20)
+    first = busy(world)
+    (other,) = (node for node in nodes if node is not first)
+    post = first.post
+    monkeypatch.setattr(first, "post", lambda record: "/out/" in record.id or post(record))
+    monkeypatch.setattr(other, "may_lack_records", lambda: case == "full store")
+    until(world, "ready", 30)
+    if case != "alive":
+        first.crash(power=True)
+    world.run(150)
+    assert other.statuses()["video"].winner[:2] == attempt
+
+
 def test_a_video_is_encoded_again_if_a_file_of_its_result_was_retracted() -> None:
     world, nodes = started()
     nodes[0].upload("video")

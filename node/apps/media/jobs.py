@@ -70,6 +70,10 @@ class Executor(Protocol):
         """Return whether the file has a chunk that no node holds."""
         ...
 
+    def may_lack_records(self) -> bool:
+        """Return whether records that other nodes hold may have found no room here."""
+        ...
+
     def fetch(self, id: str) -> bool:
         """Start fetching the file. Return False if no node offers it."""
         ...
@@ -306,13 +310,23 @@ class JobScheduler:
                     self.cooldown_until_s = now.s + COOLDOWN_S
         # The result may still exist on nodes that are cut off. So only a node that can replace it acts.
         elif (
-            any(map(self._executor.is_lost, _rendition_ids(job, status.winner)))
+            self._is_result_lost(job, status.winner)
             and timers.lasts(f"lost {status.winner}", CLAIM_GRACE_S)
             and self._has_slot()
             and self._executor.holds(job.video_id)
             and self._executor.can_encode(job)
         ):
             self._executor.retract_own(job.id_of(f"done/{status.winner}"))
+
+    def _is_result_lost(self, job: Job, winner: str) -> bool:
+        """Return whether no node has the bytes of a rendition, or its record has died with its node."""
+        ids = _rendition_ids(job, winner)
+        if any(map(self._executor.is_lost, ids)):
+            return True
+        # While the encoding node lives, a record that is missing here is only late.
+        if winner.partition("-")[2] not in job.gone or self._executor.may_lack_records():
+            return False
+        return any(self._job_index.held(id) is None for id in ids)
 
     def _garbage(self, job: Job) -> Iterator[str]:
         """Yield the names of the job's records that nobody needs, such as a failed try's output."""
@@ -366,8 +380,8 @@ def _rendition_ids(job: Job, attempt: str) -> list[str]:
 def _nodes(job: Job) -> set[str]:
     """Return the ids of the nodes that have worked on this job."""
     attempts = {claim.attempt for claim in job.all(Claim)}
-    # If another node's claim has replaced a node's claim, only the output files still name that node.
-    attempts |= {name.split("/")[1] for name in job.records if name.startswith("out/")}
+    # If another node's claim has replaced a node's claim, only the result and its files still name that node.
+    attempts |= {name.split("/")[1] for name in job.records if name.startswith(("out/", "done/"))}
     return {attempt.partition("-")[2] for attempt in attempts}
 
 

@@ -76,7 +76,11 @@ class Videos(Application, AdmissionHooks):
         self._opened, self._has_versions = uploads.opened, uploads.has_versions
         self._is_off = config.validator == "ed25519"
         self._job_index = JobIndex(lambda id: if_readable(store.get, id, clock().wall_ms), config.ttl_ms)
-        self.worker = Worker(config, self._job_index, admission, uploads, clock, self._ended)
+
+        def lacks_records() -> bool:
+            return core.is_full() or cluster.lacks_records or core.lacks_damaged
+
+        self.worker = Worker(config, self._job_index, admission, uploads, lacks_records, clock, self._ended)
         durability = durability_of(store)
         self.worker.misses_records = durability is not None and durability.report.left_out > 0
         self._driver = JobDriver(

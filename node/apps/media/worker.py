@@ -60,6 +60,7 @@ class Worker:
         job_index: JobIndex,
         admission: Admission,
         uploads: Uploads,
+        lacks_records: Callable[[], bool],
         clock: Callable[[], Now],
         on_end: Callable[[Job, Encoded | GaveUp | None], None],
     ) -> None:
@@ -70,6 +71,7 @@ class Worker:
         self._config, self._clock, self._on_end = config, clock, on_end
         self._job_index, self._admission = job_index, admission
         self._uploads, self._files = uploads, uploads.files
+        self._lacks_records = lacks_records
         self._found: tuple[float, Programs | None] | None = None
 
     @property
@@ -119,6 +121,9 @@ class Worker:
     def is_lost(self, id: str) -> bool:
         """False for an unknown file: a full store misses records that other nodes hold."""
         return (file := self._files.get(id)) is not None and self._files.chunks(file)[1] > 0
+
+    def may_lack_records(self) -> bool:
+        return self.misses_records or self._lacks_records()
 
     def fetch(self, id: str) -> bool:
         file = self._files.get(id)
