@@ -1,4 +1,4 @@
-"""Test ten hosts whose network has faults: a split, lost packets and a one-way cut. Nodes are also killed.
+"""Test ten hosts whose network has faults: a split, a one-way cut and lost packets. Nodes are also killed.
 
 The same cluster goes through all tests. After each fault every node must list all accepted records in the
 same order, and for each id the record that must win. Only records that were on a killed node alone may be
@@ -106,26 +106,6 @@ def test_after_a_split_all_lists_are_equal_and_each_id_has_one_winner(ten: Ten) 
 
 
 @pytest.mark.timeout(240)
-def test_at_a_fifth_of_all_packets_lost_no_record_is(ten: Ten) -> None:
-    """Clients post to all nodes while every fifth packet is lost. At the end all nodes list all records."""
-    ledger = ten.cluster.ledger
-    before, downs = len(ledger), sum(n.logged("peer down") for n in ten.nodes)
-    ten.net.lose(20)
-    began = time.monotonic()
-    with Poster(ledger, ten.nodes, "lossy-", per_s=10):
-        time.sleep(seconds(12, 60))
-    lasted_s = time.monotonic() - began
-    with_loss = [len(ledger) - node.records for node in ten.nodes]
-    behind_s = ten.cluster.wait_complete(60)
-    downs = sum(n.logged("peer down") for n in ten.nodes) - downs
-    print(
-        f"\n20 % loss for {lasted_s:.0f} s: {len(ledger) - before} records, at the last post up to "
-        f"{max(with_loss)} on their way; all lists equal {behind_s:.2f} s after it, still at 20 % loss; "
-        f"{downs} ends of links that were given up"
-    )
-
-
-@pytest.mark.timeout(240)
 def test_a_one_way_cut_is_noticed_gone_round_and_healed(ten: Ten) -> None:
     """One host does not receive packets from another. Both close their link, and records reach them through
     the other hosts."""
@@ -186,6 +166,28 @@ def test_what_reached_one_survivor_outlives_any_number_of_kills(ten: Ten) -> Non
         assert min(ages_s, default=60) < 1, f"{entry} was lost, and its node lived on for {ages_s} s"
     ledger.forget(lost)
     print(f"all lists equal {ten.cluster.wait_complete(60):.2f} s after all were linked")
+
+
+# This test must stay the last. Links remember the round trips that the loss has stretched, and for a while
+# wait up to 35 s for a silent peer. The tests above expect the timeouts of a LAN.
+@pytest.mark.timeout(240)
+def test_at_a_fifth_of_all_packets_lost_no_record_is(ten: Ten) -> None:
+    """Clients post to all nodes while every fifth packet is lost. At the end all nodes list all records."""
+    ledger = ten.cluster.ledger
+    before, downs = len(ledger), sum(n.logged("peer down") for n in ten.nodes)
+    ten.net.lose(20)
+    began = time.monotonic()
+    with Poster(ledger, ten.nodes, "lossy-", per_s=10):
+        time.sleep(seconds(12, 60))
+    lasted_s = time.monotonic() - began
+    with_loss = [len(ledger) - node.records for node in ten.nodes]
+    behind_s = ten.cluster.wait_complete(60)
+    downs = sum(n.logged("peer down") for n in ten.nodes) - downs
+    print(
+        f"\n20 % loss for {lasted_s:.0f} s: {len(ledger) - before} records, at the last post up to "
+        f"{max(with_loss)} on their way; all lists equal {behind_s:.2f} s after it, still at 20 % loss; "
+        f"{downs} ends of links that were given up"
+    )
 
 
 def _superseded(nodes: list[HostNode]) -> int:
