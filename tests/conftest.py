@@ -41,6 +41,7 @@ LONGEST_FIRST = (
     "sim/test_scale.py",
     "hostile/",
     "api/websockets/test_conformance.py",
+    "test_architecture.py",
     "system/",
     "releases/",
     "deploy/",

@@ -45,6 +45,7 @@ def test_the_first_sentence_is_that_of_the_help() -> None:
     assert README.splitlines()[2] == f"**{cli.get_short_help_str(limit=1000)}**"
 
 
+@pytest.mark.heavy
 @pytest.mark.skipif(shutil.which("curl") is None, reason="the README uses curl")
 def test_the_two_routes_answer_as_printed(nodes: Cluster, installed: Installed) -> None:
     (block,) = blocks("console")
