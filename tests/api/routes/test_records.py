@@ -245,6 +245,13 @@ def test_put_is_idempotent_and_conflicts_like_post(node: NodeProcess) -> None:
         assert node.ask("PUT", "/v1/records/put2", body).json()["code"] == code
 
 
+def test_a_put_that_names_two_ids_is_refused(node: NodeProcess) -> None:
+    answer = node.ask("PUT", "/v1/records/in-path", "text", dayfly_id="in-header")
+    assert (answer.status, answer.json()["code"]) == (400, "bad-request")
+    assert "another `id` than its path" in answer.json()["detail"]
+    assert node.ask("PUT", "/v1/records/in-path", "text", dayfly_id="in-path").status == 201
+
+
 def test_a_record_is_shown_with_its_life_and_identity(node: NodeProcess) -> None:
     """`GET /v1/records/{id}` returns the record with its time stamp, expiry time, digest and size."""
     node.post("x", "shown")

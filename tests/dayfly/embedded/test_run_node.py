@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -112,6 +113,8 @@ def test_a_data_directory_serves_one_node_after_the_other(tmp_path):
         ({"validators": object()}, TypeError, "must be a list"),
         ({"validators": [dict]}, TypeError, "pass an instance"),
         ({"validators": [len]}, TypeError, "needs a `name`"),
+        ({"validators": [SimpleNamespace(name="late", check=trio.sleep)]}, TypeError, "must not be async"),
+        ({"validators": [SimpleNamespace(name="no spam", check=len)]}, ValueError, "the name 'no spam'"),
         ({"key_file": ROOT / "missing.key"}, OSError, "missing.key"),
     ],
 )
