@@ -7,9 +7,12 @@ Between events, all clocks jump forward together, to just before the next event 
 import os
 import re
 from datetime import UTC, datetime
+from math import inf
 
 import pytest
 
+from cluster.protocol.engine_io import Now
+from node.apps.alerts.notify.concurrent_sends import ConcurrentSends
 from node.delivery.failure import Failure
 from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.later.cluster import HOUR_S
@@ -146,6 +149,20 @@ class Year:
             self.go_to(START_S + day * DAY_S + hour * HOUR_S)
             action()
             self.house.run(watch_s)
+
+
+@pytest.fixture(autouse=True)
+def _forget_sent_states_by_the_wall_clock(monkeypatch):
+    """A sender remembers what it has sent for one TTL of monotonic time, which the jumps leave out.
+
+    It would thus remember for the whole year, and take the next message of another sender for a crossing.
+    """
+    apply = ConcurrentSends.apply_delivered
+
+    def apply_delivered(sends, delivered, time_stamp, now):
+        apply(sends, delivered, time_stamp, Now(-inf, now.wall_ms))
+
+    monkeypatch.setattr(ConcurrentSends, "apply_delivered", apply_delivered)
 
 
 @pytest.mark.heavy
