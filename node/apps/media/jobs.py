@@ -71,7 +71,7 @@ class Executor(Protocol):
         ...
 
     def may_lack_records(self) -> bool:
-        """Return whether records that other nodes hold may have found no room here."""
+        """Return whether this node may lack records that others hold, for want of room or after damage."""
         ...
 
     def fetch(self, id: str) -> bool:

@@ -1,6 +1,6 @@
 """A year of a small house, as its owner's phone shows it. `-s` prints the messages with their dates.
 
-Between events, all clocks jump forward together, to just before the next event or alarm. Unless
+Between events, all wall clocks jump forward together, to just before the next event or alarm. Unless
 `DAYFLY_TEST_LONG` is set, only some days of September run.
 """
 
@@ -153,9 +153,10 @@ class Year:
 
 @pytest.fixture(autouse=True)
 def _forget_sent_states_by_the_wall_clock(monkeypatch):
-    """A sender remembers what it has sent for one TTL of monotonic time, which the jumps leave out.
+    """Let a sender forget what it has sent after one TTL of wall time.
 
-    It would thus remember for the whole year, and take the next message of another sender for a crossing.
+    It normally counts monotonic time too, which the jumps leave out. It would thus remember for the whole
+    year, and take the next message of another sender for a crossing.
     """
     apply = ConcurrentSends.apply_delivered
 
