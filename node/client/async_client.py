@@ -5,12 +5,14 @@ You can cancel a call at any time. It then sends nothing new, but what it has se
 
 import inspect
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import IO, Any, Concatenate, Literal, ParamSpec, Self, TypeVar
 
 from node.client.async_watch import AsyncValueWatch, AsyncWatch
+from node.client.cancellation import Cancellation, cancelled_by
 from node.client.client import Client
 from node.client.event_loop import in_loop, in_thread
 from node.client.listing import record_groups
@@ -27,19 +29,23 @@ _P = ParamSpec("_P")
 
 
 def _threaded(
-    method: Callable[Concatenate[Client, _P], _T],
+    name: str, method: Callable[Concatenate[Client, _P], _T]
 ) -> Callable[Concatenate["AsyncClient", _P], Coroutine[Any, Any, _T]]:
-    """Return the async form of a method of `Client`, with the same signature and docstring."""
+    """Return the async form of a method of `Client`, with the same signature and docstring.
+
+    A user's test may patch `Client`, even before this module is imported. So each call looks `name` up.
+    """
 
     async def call(self: "AsyncClient", /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
-        return await in_thread(partial(method, self._client, *args, **kwargs))
+        return await in_thread(partial(getattr(self._client, name), *args, **kwargs))
 
     # `update_wrapper` would set `__wrapped__`, from which `unittest.mock` concludes that the method blocks.
-    call.__name__ = method.__name__
-    call.__qualname__ = f"AsyncClient.{method.__name__}"
+    call.__name__ = name
+    call.__qualname__ = f"AsyncClient.{name}"
     call.__doc__ = method.__doc__
-    call.__annotations__ = inspect.get_annotations(method, eval_str=True)
-    vars(call)["__signature__"] = inspect.signature(method, eval_str=True)
+    with suppress(NameError):  # The annotations of a test double need not resolve.
+        call.__annotations__ = inspect.get_annotations(method, eval_str=True)
+        vars(call)["__signature__"] = inspect.signature(method, eval_str=True)
     return call
 
 
@@ -79,24 +85,24 @@ class AsyncClient:
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    post = _threaded(Client.post)
-    retract = _threaded(Client.retract)
-    get = _threaded(Client.get)
-    set = _threaded(Client.set)
-    newest = _threaded(Client.newest)
-    schedule = _threaded(Client.schedule)
-    expect = _threaded(Client.expect)
-    define = _threaded(Client.define)
-    report = _threaded(Client.report)
-    check = _threaded(Client.check)
-    pause = _threaded(Client.pause)
-    resume = _threaded(Client.resume)
-    pauses = _threaded(Client.pauses)
-    status = _threaded(Client.status)
-    retract_series = _threaded(Client.retract_series)
-    files = _threaded(Client.files)
-    video = _threaded(Client.video)
-    show = _threaded(Client.show)
+    post = _threaded("post", Client.post)
+    retract = _threaded("retract", Client.retract)
+    get = _threaded("get", Client.get)
+    set = _threaded("set", Client.set)
+    newest = _threaded("newest", Client.newest)
+    schedule = _threaded("schedule", Client.schedule)
+    expect = _threaded("expect", Client.expect)
+    define = _threaded("define", Client.define)
+    report = _threaded("report", Client.report)
+    check = _threaded("check", Client.check)
+    pause = _threaded("pause", Client.pause)
+    resume = _threaded("resume", Client.resume)
+    pauses = _threaded("pauses", Client.pauses)
+    status = _threaded("status", Client.status)
+    retract_series = _threaded("retract_series", Client.retract_series)
+    files = _threaded("files", Client.files)
+    video = _threaded("video", Client.video)
+    show = _threaded("show", Client.show)
 
     async def list(
         self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
@@ -192,7 +198,9 @@ def _report(on_progress: OnFileProgress | None, progress: FileProgress) -> None:
         if on_progress is not None:
             on_progress(progress)
 
-    in_loop(report)
+    # A task that `on_progress` starts inherits this context, and must not be cancelled at the transfer's end.
+    with cancelled_by(Cancellation()):
+        in_loop(report)
 
 
 def _page(items: Iterator[_T]) -> Sequence[_T]:

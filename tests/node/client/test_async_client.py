@@ -1,13 +1,17 @@
 """`AsyncClient` under asyncio and under trio."""
 
 import asyncio
+import contextvars
 import gc
 import inspect
 import io
 import socket
+import subprocess
+import sys
 import threading
 import typing
 from contextlib import ExitStack, suppress
+from unittest import mock
 
 import pytest
 import trio
@@ -17,7 +21,7 @@ from dayfly import AsyncClient, Client, NodeRefused
 from node.client import event_loop
 from tests.api.nodes import lone_node
 from tests.node.client.mock_node import mock_node
-from tests.processes import wait_until
+from tests.processes import ROOT, free_port, wait_until
 
 
 class Asyncio:
@@ -93,6 +97,48 @@ def test_its_methods_do_not_unwrap_to_blocking_ones():
     """From Python 3.12 on, `Mock(spec=AsyncClient)` unwraps each method to see whether it is awaitable."""
     assert inspect.iscoroutinefunction(inspect.unwrap(AsyncClient.post))
     assert typing.get_type_hints(AsyncClient.files) == typing.get_type_hints(Client.files)
+
+
+def test_each_method_calls_a_patch_of_its_blocking_form():
+    client = AsyncClient(str(free_port()))
+    for name, method in inspect.getmembers(client, inspect.iscoroutinefunction):
+        if not name.startswith(("_", "aclose")):
+            with mock.patch.object(Client, name, return_value=name):
+                assert asyncio.run(method("x")) == name
+
+
+FIRST_IMPORT = """
+import asyncio
+from unittest import mock
+
+def get(self, id) -> "ImportedOnlyForTypeCheckers":
+    return id
+
+with mock.patch("dayfly.Client.post", return_value="patched"), mock.patch("dayfly.Client.get", get):
+    from dayfly import AsyncClient
+
+    assert asyncio.run(AsyncClient("1").post("x")) == "patched"
+    assert asyncio.run(AsyncClient("1").get("x")) == "x"
+"""
+
+
+def test_it_can_first_be_imported_while_the_blocking_client_is_patched():
+    subprocess.run([sys.executable, "-c", FIRST_IMPORT], cwd=ROOT, check=True)
+
+
+@both
+def test_a_task_that_on_progress_starts_outlives_the_transfer(loop, monkeypatch):
+    monkeypatch.setattr(Client, "send", lambda *_, on_progress, **__: on_progress(None))
+    contexts = []  # A new task gets a copy of the context, and passes it to its threads.
+
+    async def main():
+        await AsyncClient(server.url).send(
+            "f", on_progress=lambda _: contexts.append(contextvars.copy_context())
+        )
+
+    with mock_node() as server:
+        loop.run(main)
+        assert contexts[0].run(Client(server.url).show, "/") == {}
 
 
 @pytest.mark.heavy_after_first
