@@ -2,7 +2,7 @@
 
 Eager peers get the record, lazy peers an IHAVE. A duplicate prunes the link that it came by, so the eager
 links converge on a spanning tree; GRAFT repairs it. A peer is eager unless a tree lists it as lazy. The
-messages are sent by `dissemination.py`, and the graft timer is in `pull.py`.
+messages are sent by `tree_tier.py`, and the graft timer is in `pull.py`.
 
 Each origin has its own tree, as in helium/plumtree. With one shared tree, as in iroh-gossip, records took 2.8
 times as long in a simulation of 1,000 nodes.

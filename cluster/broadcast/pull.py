@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from cluster.membership.peers import Peer
-from cluster.protocol.messages import FACTS
+from cluster.protocol.messages import FACTS, NO_ORIGIN
 
 # About 20 MB.
 MISSING_MAX = 65_536
@@ -270,7 +270,7 @@ class Pull:
             self._requested[peer] += 1
             request = requests.setdefault(peer, PullRequest(peer))
             request.digests.append(digest)
-            if entry.origin not in (b"", FACTS):
+            if entry.origin not in (NO_ORIGIN, FACTS):
                 request.origins[entry.origin] = None
             self._wake(entry.due_s)
         self.forget(dropped)

@@ -36,6 +36,9 @@ PAGES_AHEAD_FEATURE = "pages-ahead"
 # In `Hello.features`: the sender takes compressed frames of records.
 ZLIB_FEATURE = "zlib"
 
+# The origin of records that nobody pushes along a tree. Unlike all other origins, it is false.
+NO_ORIGIN = b""
+
 # The `IHave.origin` of member facts.
 FACTS = b"\xff" * NODE_ID_BYTES
 

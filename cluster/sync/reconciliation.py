@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from math import inf
 from random import Random
 
-from cluster.broadcast.dissemination import announce
+from cluster.broadcast.announcements import announce
 from cluster.broadcast.pull import SHARE_MAX, Pull
 from cluster.membership.peers import Peer
 from cluster.membership.topology import Topology
@@ -21,6 +21,7 @@ from cluster.protocol.engine_io import CloseLink, Effect, Now, RecordsReceived, 
 from cluster.protocol.items import Holdings, Items
 from cluster.protocol.messages import (
     IHAVE_DIGESTS_MAX,
+    NO_ORIGIN,
     PAGES_AHEAD_FEATURE,
     PAGES_AHEAD_MAX,
     Fetch,
@@ -250,13 +251,13 @@ class Reconciliation:
         need = [d for d in step.need if not self._holdings.has(d)]  # an id may be listed twice
         self.found_total += len(step.have) + len(need)
         session.announced += len(step.have)
-        effects = announce(peer, b"", [key[8:] for key in step.have])
+        effects = announce(peer, NO_ORIGIN, [key[8:] for key in step.have])
         if self._pull.paused(now.s):
             self.catch_up.store_full()
             return effects + self._finish(session, now)
         if need:
             self._pulling = session.joining or (self._pulling and self._pull.found > 0)
-            self._pull.announced(peer, b"", need, now.s, at_once=True, found=True)
+            self._pull.announced(peer, NO_ORIGIN, need, now.s, at_once=True, found=True)
         beyond = None if session.fetched else step.beyond
         if session.seeks_gap and step.message is not None:
             beyond = step.gap or b""

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from cluster.broadcast import dissemination
+from cluster.broadcast import mesh_tier
 from cluster.broadcast.dissemination import Dissemination
 from cluster.broadcast.pull import Pull
 from cluster.engine.engine import Engine
@@ -80,7 +80,7 @@ def silence_is_trusted(patch: pytest.MonkeyPatch) -> None:
 
 def every_mesh_is_full(patch: pytest.MonkeyPatch) -> None:
     """Give every set of peers the same checksum, so that an origin seems to have links to all our peers."""
-    patch.setattr(dissemination, "crc32", lambda peers: 1)
+    patch.setattr(mesh_tier, "crc32", lambda peers: 1)
 
 
 BUGS = (

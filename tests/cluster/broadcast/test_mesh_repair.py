@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from cluster.broadcast.dissemination import ANNOUNCE_PAUSE_S
+from cluster.broadcast.announcements import ANNOUNCE_PAUSE_S
 from cluster.protocol.codec import FrameReader, wire_record
 from cluster.protocol.messages import IHave, Push, Reconcile, WireRecord
 from cluster.sync.session import FRUITLESS_S_MAX, PEER_ANSWER_S_MAX, SESSION_TIMEOUT_S
