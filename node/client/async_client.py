@@ -86,6 +86,7 @@ class AsyncClient:
         self.close()
 
     post = _threaded("post", Client.post)
+    post_many = _threaded("post_many", Client.post_many)
     retract = _threaded("retract", Client.retract)
     get = _threaded("get", Client.get)
     set = _threaded("set", Client.set)

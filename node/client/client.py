@@ -6,6 +6,8 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
+from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Literal
 
@@ -16,11 +18,12 @@ from node.client.base_client import BaseClient
 from node.client.encoding import record_path, wait_query
 from node.client.ids import LearnedPrefix
 from node.client.listing import record_groups, record_pages
+from node.client.record_batches import RecordBatches, checked_strings
 from node.client.request import RESPONSE_TIMEOUT_S, NodeAddress, NodeResponse, node_url
 from node.client.series import OLD_NODE, SeriesRequests, due_query
-from node.http_client.errors import NodeRefused
+from node.http_client.errors import DayflyError, NodeRefused
 from node.inputs.text import guess_warning
-from node.names.new_id import new_id
+from node.names.new_id import is_ulid, new_id, new_ids
 from node.schema.records import ReceivedRecord, RecordPage
 from node.schema.results import Definition, Pause, PauseReceipt, Plan, Series
 from node.schema.results import Receipt as Receipt
@@ -29,7 +32,11 @@ if TYPE_CHECKING:
     from node.client.checks import CheckRequests
 
 # A client remembers this many of its posts. Earlier ones lie further back than the delay of an answer.
-POSTED_MAX = 256
+POSTED_MIN = 256
+
+# A node stamps a burst up to a second ahead, so a client also remembers all posts of this last span.
+POSTED_SPAN_MS = 1500
+POSTED_MAX = 100_000
 
 
 class Client(BaseClient):
@@ -75,7 +82,10 @@ class Client(BaseClient):
         return CheckRequests(self.ask, _now_ms)
 
     def _remember(self, receipt: Receipt) -> Receipt:
-        self._posted.append(receipt)
+        posted = self._posted
+        posted.append(receipt)
+        while len(posted) > POSTED_MIN and posted[0].time_stamp < receipt.time_stamp - POSTED_SPAN_MS:
+            posted.popleft()
         return receipt
 
     def post(
@@ -118,6 +128,58 @@ class Client(BaseClient):
         if prefix:
             return post(prefix + (new_id(_now_ms()) if id is None else id))
         return self._prefix.use(self.ask, new_id(_now_ms()), post) if id is None else post(id)
+
+    def post_many(
+        self,
+        texts: Sequence[str],
+        *,
+        ids: Sequence[str] | None = None,
+        prefix: str = "",
+        attributes: Mapping[str, str] | None = None,
+        ttl: str | int | None = None,
+        wait: Literal["all"] | int | None = None,
+        wait_s: float = 2.0,
+    ) -> Sequence[Receipt]:
+        """Post a record for each text, in batches, and return the receipts in order.
+
+        After a failed batch, it sends no more and raises. The error's `receipts` say what is confirmed.
+        Repeat the call with `ids=error.ids` and the same `prefix`, and each record is stored once.
+
+        Args:
+            ids: one id for each text; None to create new ids.
+            prefix, attributes, ttl: as for `post`, for all records.
+            wait, wait_s: as for `post`, for each batch.
+
+        Raises:
+            NodeRefused: the node refused a record or a batch.
+            NodeUnreachable: no node answered.
+            TypeError: `texts` or `ids` is not a sequence of `str`. Nothing was sent.
+            BadOption: `ids` has another length than `texts`. Nothing was sent.
+        """
+        texts = checked_strings("texts", texts)
+        ids = [*islice(new_ids(_now_ms), len(texts))] if ids is None else checked_strings("ids", ids)
+        batches = RecordBatches(
+            ask=partial(self.transport.ask, self.addresses, timeout_s=self._timeout_s),
+            texts=texts,
+            ids=ids,
+            prefix=prefix,
+            attributes=attributes,
+            ttl=ttl,
+            waiting=wait_query(wait, wait_s),
+        )
+        try:
+            # New ids also come back as `ids`, from a call that failed before it learned the token's prefix.
+            if texts and not prefix and all(map(is_ulid, ids)):
+                self._prefix.use(self.ask, "", batches.post_first_under)
+            while not batches.is_done:
+                batches.post_next()
+        except DayflyError as error:
+            error.ids = batches.ids
+            error.receipts = batches.receipts
+            raise
+        finally:
+            confirmed = [self._remember(each) for each in batches.receipts if each is not None]
+        return confirmed
 
     def retract(
         self,
@@ -544,10 +606,7 @@ def _receipt(response: NodeResponse, raw: str | bytes) -> Receipt:
     warnings = [receipt.warning]
     if isinstance(raw, bytes | bytearray) and (guess := guess_warning(raw)) not in receipt.warning:
         warnings.append(guess)
-    if response.trouble == "isolated":
-        warnings.append(
-            f"{response.address.node} has lost its peers, which get the record when they are back"
-        )
+    warnings.append(response.post_warning)
     return replace(receipt, warning=". ".join(filter(None, warnings)))
 
 

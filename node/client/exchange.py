@@ -23,7 +23,7 @@ import msgspec
 from node.client.cancellation import CURRENT, CallCancelled, check_cancelled, interruptible
 from node.client.health import QUIET_S, NodeHealth
 from node.client.patient_socket import PatientSocket
-from node.client.policy import is_node_unwell
+from node.client.policy import Patience, is_node_unwell
 from node.client.pool import Connection, ConnectionPool
 from node.client.request import (
     HEALTH_HEADER,
@@ -60,6 +60,10 @@ class Request(msgspec.Struct, frozen=True):
 
     One that `keeps_turn` always waits, and delays others until its response begins. Otherwise a hundred
     watches would pile up at a busy node, and exceed its limit on connections from one address.
+
+    Attributes:
+        patience: what the transport waits for when no node serves the request.
+        check: reads a response whose status is good. What it raises counts as the node's answer.
     """
 
     method: str
@@ -69,6 +73,8 @@ class Request(msgspec.Struct, frozen=True):
     repeat: Repeat
     is_long: bool = False
     keeps_turn: bool = False
+    patience: Patience = Patience.STARTUP
+    check: Callable[[NodeResponse], None] | None = None
 
 
 class NodeLost(NodeSilent):
@@ -134,6 +140,8 @@ class Exchange(msgspec.Struct, kw_only=True):
             if self.request.repeat is not Repeat.ANY_TIME:
                 self._leave_if_lost(_PROBE_SHARE * self.timeout_s)
             response = self._respond()
+            if self.request.check is not None:
+                self.request.check(response)
         except NodeUnreachable as error:
             self._may_keep = False
             self._note_failure(str(error))

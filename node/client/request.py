@@ -183,6 +183,13 @@ class NodeResponse:
         """`full` or `isolated` if the node says so of itself, and otherwise empty."""
         return trouble_in(self._response)
 
+    @property
+    def post_warning(self) -> str:
+        """What the node's trouble means for a record that it has accepted; usually empty."""
+        if self.trouble != "isolated":
+            return ""
+        return f"{self.address.node} has lost its peers, which get the record when they are back"
+
     def wait_patiently(self, timeout_s: float) -> None:
         """Let each further read wait `timeout_s`, without a probe of the node."""
         self._set_timeout(timeout_s)

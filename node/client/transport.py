@@ -95,7 +95,7 @@ class Transport:
                 response = self._ask_each(addresses, request, timeout_s, in_order, stack, errors)
                 if response is not None:
                     break
-                wait_s = _wait_after_round_s([error for _, error in errors])
+                wait_s = _wait_after_round_s([error for _, error in errors], request.patience)
                 if time.monotonic() + wait_s >= deadline_s:
                     raise _combined(errors)
                 sleep(wait_s)
@@ -126,7 +126,7 @@ class Transport:
                     _receive(response, request, timeout_s)
                 except (NodeRefused, NodeUnreachable) as error:
                     may_repeat = request.repeat is not Repeat.NEVER or not exchange.was_sent
-                    if decide(error, Patience.STARTUP, has_next=True, may_repeat=may_repeat) is Step.NEXT:
+                    if decide(error, request.patience, has_next=True, may_repeat=may_repeat) is Step.NEXT:
                         errors.append((address.label, error))
                         tried.append(address)
                         if isinstance(error, NodeSilent) and not isinstance(error, NodeLost):
@@ -233,11 +233,11 @@ def _receive(response: NodeResponse, request: Request, timeout_s: float) -> None
     response.wait_patiently(timeout_s)
 
 
-def _wait_after_round_s(errors: Sequence[RequestError]) -> float:
+def _wait_after_round_s(errors: Sequence[RequestError], patience: Patience) -> float:
     """Return the pause before all nodes are asked again, or infinity if that is of no use."""
     if isinstance(errors[-1], NodeLost) and not any(isinstance(error, NodeRefused) for error in errors):
         return PAUSE_S  # A node that had failed earlier in this round has answered a probe since.
-    passing = [error for error in errors if decide(error, Patience.STARTUP, has_next=False) is Step.WAIT]
+    passing = [error for error in errors if decide(error, patience, has_next=False) is Step.WAIT]
     return pause_s(passing) if passing else math.inf
 
 

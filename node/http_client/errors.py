@@ -1,7 +1,9 @@
 """The two ways in which a request fails: an error status, or no answer."""
 
+from collections.abc import Sequence
 from typing import Any
 
+from node.schema.results import Receipt
 from node.schema.subcodes import infer_subcode
 
 CATCHING_UP = "catching-up"
@@ -27,7 +29,15 @@ _OF_ONE_NODE = frozenset(
 
 
 class DayflyError(Exception):
-    """The base of `NodeRefused`, `NodeUnreachable` and `BadOption`."""
+    """The base of `NodeRefused`, `NodeUnreachable` and `BadOption`.
+
+    Attributes:
+        ids: after `post_many`, the id of each text without `prefix`. It is safe to repeat the call with them.
+        receipts: after `post_many`, the receipt of each text, or None if no node has confirmed it.
+    """
+
+    ids: Sequence[str] = ()
+    receipts: Sequence[Receipt | None] = ()
 
 
 class NodeRefused(DayflyError):

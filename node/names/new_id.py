@@ -34,6 +34,11 @@ def new_ids(wall_ms: Callable[[], int]) -> Iterator[str]:
                 break
 
 
+def is_ulid(id: str) -> bool:
+    """Return whether `new_id` could have made this id."""
+    return len(id) == 26 and not id.strip(_BASE32)
+
+
 def make_id(time_ms: int, entropy: int) -> str:
     """Return an ntfy message id. Ids sort by `time_ms`. Of `entropy`, the low bits are used."""
     number = (time_ms & _TIME_MASK) << ENTROPY_BITS | entropy & ((1 << ENTROPY_BITS) - 1)

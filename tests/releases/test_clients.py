@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from node.client import Client
+from node.client import Client, NodeRefused
 from tests.api.nodes import lone_node
 from tests.processes import cluster, free_port
 from tests.releases.wheels import HERE, unpack
@@ -44,6 +44,9 @@ def test_the_client_fails_over_to_an_old_node(release, tmp_path):
         clients = [Client(*urls) for _ in range(70)]  # more than the node's connections for one address
         ids = [client.post("Küche", prefix="a/").id for client in clients]
         client = Client(*urls)
+        ids += [receipt.id for receipt in client.post_many(["one", "two"], prefix="a/", wait=1)]
+        with pytest.raises(NodeRefused, match="id-conflict"):
+            client.post_many(["other"], ids=ids[:1])
         with client.ask_post("without an id", {}) as response:
             assert response.status == 201
         assert [record.id for record in client.list(prefix="a/")] == ids

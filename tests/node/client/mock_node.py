@@ -11,7 +11,8 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_GET(self):
         mock = self.server
-        self.rfile.read(int(self.headers.get("content-length", 0)))
+        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        answer = b"{}"
         if self.path == "/readyz":
             mock.probes += 1
             time.sleep(mock.probe_s)
@@ -19,12 +20,13 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             mock.requests.append((self.path, self.client_address[1]))
             mock.may_answer.wait()
+            answer = mock.answer(body)
             self.send_response(mock.status)
-        for name, value in {**mock.headers, "content-length": "2"}.items():
+        for name, value in {**mock.headers, "content-length": len(answer)}.items():
             self.send_header(name, value)
         with suppress(OSError):
             self.end_headers()
-            self.wfile.write(b"{}")
+            self.wfile.write(answer)
 
     do_POST = do_PUT = do_DELETE = do_GET
 
@@ -42,6 +44,7 @@ class MockNode(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.status = status
         self.headers = headers
+        self.answer = lambda body: b"{}"
         self.requests = []
         self.probes = 0
         self.probe_s = 0

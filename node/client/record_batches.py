@@ -1,0 +1,184 @@
+"""`Client.post_many`: post texts in batches, one batch at a time.
+
+A node answers a batch with the status 200 and one line for each record, so the lines decide:
+
+- A line with 5xx, or a missing line, is a failure of the node. The transport repeats the whole batch on the
+  next node, which is safe because the client has chosen the ids.
+- Any other refusal ends the call, although the node has stored the rest of that batch.
+
+A record has a receipt only if a node has confirmed it, and no node has refused it with 4xx. The next node
+may accept a record only because it has not yet heard of the text that conflicts with it.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from functools import partial
+
+import msgspec
+from msgspec.structs import replace
+
+from node.client.encoding import with_query
+from node.client.exchange import Repeat, Request
+from node.client.policy import Patience
+from node.client.request import BadOption, NodeResponse
+from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.media_types import NDJSON
+from node.schema.results import Receipt
+
+BATCH_RECORDS_MAX = 1000
+
+# This takes half a minute at 64 kbit/s, and stays below the 1 MiB that nginx accepts by default.
+BATCH_BYTES_MAX = 256 * 1024
+
+
+class _Line(msgspec.Struct, omit_defaults=True, gc=False):
+    id: str
+    raw: str
+    attributes: dict[str, str] | None = None
+    ttl: str | int | None = None
+
+
+class _Refusal(msgspec.Struct):
+    status: int
+    code: str
+    detail: str = ""
+
+
+_RECEIPT = msgspec.json.Decoder(Receipt)
+
+
+def checked_strings(name: str, given: Sequence[object]) -> list[str]:
+    """Return a copy of the argument `name`, or raise now what would otherwise end the call halfway."""
+    if isinstance(given, str | bytes | bytearray | memoryview) or not isinstance(given, Sequence):
+        raise TypeError(f"{name} must be a sequence, not {type(given).__name__}; pass a list of str")
+    strings = []
+    for index, item in enumerate(given):
+        if not isinstance(item, str):
+            raise TypeError(f"{name}[{index}] must be str, not {type(item).__name__}; convert it first")
+        if type(item) is not str or not item.isascii():
+            try:
+                item = item.encode().decode()  # msgspec encodes neither a subclass nor a lone surrogate.
+            except UnicodeEncodeError as error:
+                error.reason += f", in {name}[{index}]"
+                raise
+        strings.append(item)
+    return strings
+
+
+class RecordBatches:
+    """The progress of one call.
+
+    Attributes:
+        ids: the id of each text, without `prefix`.
+        receipts: the receipt of each text, or None.
+    """
+
+    def __init__(
+        self,
+        *,
+        ask: Callable[[Request], AbstractContextManager[NodeResponse]],
+        texts: list[str],
+        ids: list[str],
+        prefix: str,
+        attributes: Mapping[str, str] | None,
+        ttl: str | int | None,
+        waiting: Mapping[str, object],
+    ) -> None:
+        if len(ids) != len(texts):
+            raise BadOption(f"ids has {len(ids)} items, but texts has {len(texts)}; give one id for each")
+        self.ids = ids
+        self.receipts: list[Receipt | None] = [None] * len(texts)
+        self._ask = ask
+        self._texts = texts
+        self._given_ids = ids
+        self._prefix = prefix
+        self._attributes = None if attributes is None else dict(attributes)
+        self._ttl = ttl
+        self._waiting = waiting
+        self._start = 0  # the index of the next batch's first text
+        self._refusals: dict[int, NodeRefused] = {}  # the lines with 4xx of the current batch, by index
+
+    @property
+    def is_done(self) -> bool:
+        return self._start == len(self._texts)
+
+    def post_first_under(self, token_prefix: str) -> None:
+        """Put the token's prefix before all ids, and post the first batch."""
+        self.ids = [token_prefix + id for id in self._given_ids]
+        self.post_next()
+
+    def post_next(self) -> None:
+        """Post one batch. Raises a DayflyError unless each of its records is confirmed."""
+        self._refusals.clear()
+        lines = self._next_lines()
+        request = Request(
+            method="POST",
+            path=with_query("/v1/records", self._waiting),
+            body=b"\n".join(lines),
+            headers={"accept": NDJSON, "content-type": NDJSON, "prefer": "caught-up"},
+            repeat=Repeat.ANY_TIME,
+            is_long=bool(self._waiting),
+            patience=Patience.RATE_LIMIT,
+            check=partial(self._take_answer, len(lines)),
+        )
+        with self._ask(request):
+            if self._refusals:
+                raise self._refusals[min(self._refusals)]
+        self._start += len(lines)
+
+    def _next_lines(self) -> list[bytes]:
+        window = slice(self._start, self._start + BATCH_RECORDS_MAX)
+        encode = msgspec.json.Encoder().encode
+        lines: list[bytes] = []
+        size = 0
+        for id, text in zip(self.ids[window], self._texts[window], strict=True):
+            line = encode(_Line(self._prefix + id, text, self._attributes, self._ttl))
+            size += len(line) + 1
+            if lines and size > BATCH_BYTES_MAX:
+                break
+            lines.append(line)
+        return lines
+
+    def _take_answer(self, count: int, response: NodeResponse) -> None:
+        """Note the receipts and the refusals of a node's answer. Raise if the node has failed."""
+        warning = response.post_warning
+        failures: list[NodeRefused] = []
+        for index, line in enumerate(_decode_lines(response, count), self._start):
+            if index in self._refusals:
+                continue
+            if isinstance(line, _Refusal):
+                refused = NodeRefused(line.status, line.code, f"texts[{index}]: {line.detail}")
+                if refused.status >= 500:
+                    failures.append(refused)
+                else:
+                    self._refusals[index] = refused
+                    self.receipts[index] = None
+            elif warning:
+                self.receipts[index] = replace(line, warning=". ".join(filter(None, [line.warning, warning])))
+            else:
+                self.receipts[index] = line
+        if failures:
+            # That the node may hold a record matters most.
+            raise max(failures, key=lambda failure: failure.is_uncertain)
+
+
+def _decode_lines(response: NodeResponse, count: int) -> list[Receipt | _Refusal]:
+    """Return the `count` lines of an answer. Raises NodeUnreachable if it has anything else."""
+    try:
+        lines = [_decode_line(line) for line in response.read().splitlines()]
+    except ValueError as error:
+        why = str(error)
+    else:
+        if len(lines) == count:
+            return lines
+        why = f"{len(lines)} receipts for {count} records"
+    raise NodeUnreachable(
+        f"the response of {response.address.node} broke off or is not from a dayfly node ({why})"
+    )
+
+
+def _decode_line(line: bytes) -> Receipt | _Refusal:
+    try:
+        return _RECEIPT.decode(line)
+    except msgspec.ValidationError:  # A refusal has no `result`.
+        return msgspec.json.decode(line, type=_Refusal)
