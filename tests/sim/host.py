@@ -63,6 +63,7 @@ class Host(StoreReplica):
 
     store_type = MemoryStore
     page_bytes = 8 * 1024  # about a hundred records, so that catching up takes several pages
+    may_compress = False
 
     def __init__(
         self,
@@ -353,6 +354,8 @@ class Host(StoreReplica):
         if link is None:
             raise Violation(f"{self} sends {what} to {peer.hex()[:4]}, but has no link with it")
         self._touched[link] = None
+        if self.may_compress and peer in self.engine.membership.peers:
+            link.outbox.compresses = self.engine.membership.peers[peer].is_slow
         return link
 
     def _carry_out(self, effect: io.Effect) -> None:
@@ -398,7 +401,7 @@ class Host(StoreReplica):
             for peer in effect.peers:
                 link = self._link(peer, "a push")
                 is_idle = not (link.is_full or link.outbox.queued_bytes)
-                for frame in frames.for_link(is_idle=is_idle, compresses=False):
+                for frame in frames.for_link(is_idle=is_idle, compresses=link.outbox.compresses):
                     if not link.outbox.push(frame.data, overtakes=frame.overtakes):
                         self.world.totals["degraded"] += len(frame.records)
                         digests = [record.digest for record in frame.records]

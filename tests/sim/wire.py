@@ -180,6 +180,7 @@ class Endpoint:
         self.is_full = False  # writing waits for the peer to read
         self._garbage: bytes | None = None
         self._reader = FrameReader()
+        self._reader.takes_compressed = host.may_compress
         way = (host.address, other.address)
         if way in host.world.bottlenecks:
             self._out = ThinPipe(host.world, *way, self._carried, partial(host.do, self.write))

@@ -1,7 +1,9 @@
-"""Two sites, `vps` and `shop`, with one thin link between them. Each site is a LAN."""
+"""The site `vps`, and shops that reach only it, each over a thin link of its own. Each site is a LAN."""
 
 import base64
 import itertools
+import json
+from collections import defaultdict
 from math import inf
 
 from cluster.broadcast.dissemination import PUSHED_RECORD_BYTES_MAX
@@ -30,6 +32,7 @@ class SiteHost(Host):
 
     def __init__(self, sites, machine, join, journal=()):
         self._sites = sites
+        self.may_compress = sites.compresses
         super().__init__(sites.world, machine, join)
         with self.store.restoring():
             self.store.add_many(journal, self.now().wall_ms)
@@ -65,12 +68,17 @@ class SiteHost(Host):
 
 
 class Sites:
-    """`Sites(256, 150, 1)` has 256 kbit/s each way, a round trip of 150 ms and a queue of 1 s."""
+    """`Sites(256, 150, 1)` has 256 kbit/s each way, a round trip of 150 ms and a queue of 1 s.
 
-    def __init__(self, kbit_per_s, round_trip_ms, queue_s, *, seed=0, watch=None):
+    `uplink` leads from the site `shop`, and `downlink` to it. Any other name makes a further shop.
+    """
+
+    def __init__(self, kbit_per_s, round_trip_ms, queue_s, *, seed=0, watch=None, compresses=False):
         self.world = World(seed, multicast=False, watch=watch)
-        self.uplink = Bottleneck(kbit_per_s, round_trip_ms / 1000, queue_s, self.world.rng)  # from the shop
-        self.downlink = Bottleneck(kbit_per_s, round_trip_ms / 1000, queue_s, self.world.rng)
+        self.compresses = compresses
+        shape = (kbit_per_s, round_trip_ms / 1000, queue_s, self.world.rng)
+        self._links = defaultdict(lambda: (Bottleneck(*shape), Bottleneck(*shape)))  # by shop
+        self.uplink, self.downlink = self._links["shop"]
         self._addresses = {"vps": [], "shop": []}
         self._healed_s = -inf  # infinite during a cut
         self._numbers = itertools.count()
@@ -79,12 +87,17 @@ class Sites:
 
     def start(self, site, offset_ms=0):
         """Start a node on a new machine. It joins the first machine of `vps`."""
-        addresses = self._addresses[site]
+        addresses = self._addresses.setdefault(site, [])
         network = list(self._addresses).index(site)
         addresses.append(f"10.0.{network}.{len(addresses) + 1}:7946")
-        for vps, shop in itertools.product(*self._addresses.values()):
-            self.world.bottlenecks[shop, vps] = self.uplink
-            self.world.bottlenecks[vps, shop] = self.downlink
+        for first, second in itertools.combinations(self._addresses, 2):
+            for here, there in itertools.product(self._addresses[first], self._addresses[second]):
+                if first == "vps":
+                    uplink, downlink = self._links[second]
+                    self.world.bottlenecks[there, here] = uplink
+                    self.world.bottlenecks[here, there] = downlink
+                else:
+                    self.world.walls.add(frozenset((here, there)))
         if self._healed_s == inf:
             self.cut()
         return self._start(Machine(addresses[-1], offset_ms))
@@ -106,6 +119,32 @@ class Sites:
             raw = base64.b64encode(self.world.rng.randbytes(length * 3 // 4)).decode()
             records.append(PostedRecord(raw, f"till/{number}", attributes=attributes or None))
         return records
+
+    def sales(self, count):
+        """Make records of about 180 bytes of JSON, which compress well only together."""
+        rng = self.world.rng
+        records = []
+        for number in itertools.islice(self._numbers, count):
+            sale = {"receipt": number, "sku": rng.randrange(10**8), "cents": rng.randrange(10**4)}
+            sale |= {"currency": "EUR", "payment": "card", "till": "front door", "product": "rye bread"}
+            sale |= {"quantity": rng.randint(1, 12), "discount": None}
+            records.append(PostedRecord(json.dumps(sale), f"till/{number}"))
+        return records
+
+    def share(self, records):
+        """Give all nodes the same history, without using the links."""
+        first, *others = self.world.living()
+        stored = first.store_unannounced(records)
+        for host in others:
+            host.store.add_many(stored, host.now().wall_ms)
+
+    def post_on_both(self, busy, quiet, records, every):
+        """Post the records on `busy`, and a single one on `quiet` after `every` of them."""
+        for start in range(0, len(records), every):
+            busy.post(records[start : start + every])
+            self.world.run(0.01)
+            quiet.post(self.texts(1))
+            self.world.run(0.01)
 
     # --- the link ---------------------------------------------------------------------------------------
 
