@@ -13,6 +13,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer."
 
+      - alert: DayflyClusterGone
+        # A target that service discovery no longer lists has no `up`, so DayflyNodeDown misses it.
+        expr: count by (job) (last_over_time(dayfly_info[7d])) unless count by (job) (dayfly_info)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} is left."
+
       - alert: DayflyNotReady
         expr: dayfly_ready == 0
         for: 5m

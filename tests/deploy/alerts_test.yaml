@@ -51,6 +51,21 @@ tests:
           - exp_labels: {severity: warning, job: dayfly, instance: a}
             exp_annotations: {summary: "a does not answer."}
 
+  - name: a pod is replaced, and later the last one leaves DNS
+    interval: 1m
+    input_series:
+      - {series: 'dayfly_info{job="dayfly", instance="a"}', values: "1x3 stale"}
+      - {series: 'dayfly_info{job="dayfly", instance="b"}', values: "_x5 1x5 stale"}
+      - {series: 'dayfly_info{job="other", instance="c"}', values: "1x20"}
+    alert_rule_test:
+      - {alertname: DayflyClusterGone, eval_time: 4m, exp_alerts: []}
+      - {alertname: DayflyClusterGone, eval_time: 10m, exp_alerts: []}
+      - alertname: DayflyClusterGone
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dayfly}
+            exp_annotations: {summary: "No node of dayfly is left."}
+
   - name: a node loses all its peers
     interval: 1m
     input_series:
