@@ -175,7 +175,6 @@ class ClusterService:
             other_clusters=self._other_clusters.addresses(self._clock().s),
             totals=totals,
             optional_joins=sorted(engine.membership.candidates.optional),
-            is_beyond_limit=engine.machines.is_beyond_limit,
         )
 
     def linked(self) -> list[LinkedPeer]:

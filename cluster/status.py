@@ -1,9 +1,8 @@
 """The cluster as users see it. Code outside `cluster` reads these views, never the engine's state."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from cluster.engine.contacts import Contact
 from cluster.engine.engine import Engine
 from cluster.membership.roster import is_called
 from cluster.protocol.engine_io import Now
@@ -88,7 +87,6 @@ class ClusterStatus:
     other_clusters: list[str]  # the address of one node of each other cluster on this network
     totals: dict[str, int | float]  # counters since the start, and amounts of data that wait now
     optional_joins: list[str] = field(default_factory=list[str])  # `--join` values that nothing waits for
-    is_beyond_limit: bool = False  # whether this machine is no member only because the cluster is full
 
 
 def known_addresses(engine: Engine) -> list[str]:
@@ -109,12 +107,6 @@ def lost_names(engine: Engine) -> list[str]:
     missing = (m for m in engine.machines.others() if not m.is_present and not (m.known and m.known.stopped))
     unlisted = [m.value.name for m in missing if bytes.fromhex(m.node) not in engine.roster.departed]
     return sorted(engine.roster.lost + unlisted)
-
-
-def sync_ages_s(peers: Iterable[PeerView], contacts: Iterable[Contact], now_s: float) -> dict[str, float]:
-    """Return the seconds since each linked peer was in sync, or else since it linked, by its id."""
-    link_ages_s = {contact.node_id.hex(): now_s - contact.up_s for contact in contacts}
-    return link_ages_s | {peer.id: peer.synced_s for peer in peers if peer.synced_s is not None}
 
 
 def peer_views(

@@ -14,7 +14,6 @@ from prometheus_client.registry import Collector
 
 from api.feeds.hub import FEED_KINDS, Feeds, FeedStatistics
 from api.statistics import ServerStatistics
-from cluster.status import sync_ages_s
 from node.core import Core
 from node.process.logs import log_output
 from node.replication.waiting import Histogram
@@ -131,8 +130,8 @@ def _cluster(node: Core) -> Iterator[Metric]:
             skew.add_metric([peer.id[:12], peer.name], peer.offset_ms / 1000)
     yield skew
     now = node.now()
-    ages_s = sync_ages_s(status.peers, node.cluster.contacts(now).peers, now.s)
-    help = "Time since a linked peer held the same records, or else since it linked."
+    ages_s = {contact.node_id.hex(): contact.sync_age_s for contact in node.cluster.contacts(now).peers}
+    help = "Time that a peer has been linked since it held the same records, over all its links."
     ages = GaugeMetricFamily("dayfly_sync_age_seconds", help, labels=["peer", "name"])
     for peer in status.peers:
         if peer.id in ages_s:

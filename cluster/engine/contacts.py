@@ -42,6 +42,8 @@ class Contact(Struct, frozen=True, gc=False):
         compared_s: when the latest complete comparison of all records on this link began; -inf if none.
         comparing: such a comparison is queued or runs, or what it found is still on its way, or the peer's
             registry is.
+        sync_age_s: see `Peer.sync_age_s`.
+        can_agree: neither store is full.
     """
 
     node_id: bytes
@@ -52,6 +54,8 @@ class Contact(Struct, frozen=True, gc=False):
     in_sync: bool
     compared_s: float
     comparing: bool
+    sync_age_s: float = 0.0
+    can_agree: bool = True
 
 
 class Contacts(Struct, frozen=True):
@@ -154,6 +158,8 @@ class ContactLog:
                 peer.in_sync is not False or reconciliation.cannot_agree(node),
                 reconciliation.compared_s.get(node, -inf),
                 reconciliation.is_comparing(node) or node in self._registries_awaited,
+                sync_age_s=peer.sync_age_s(now.s),
+                can_agree=not reconciliation.cannot_agree(node),
             )
             for node, peer in self._membership.peers.items()
         ]

@@ -14,7 +14,7 @@ from math import inf
 from random import Random
 from typing import NamedTuple
 
-from cachetools import TTLCache
+from cachetools import LRUCache, TTLCache
 
 from cluster.address import is_loopback
 from cluster.membership.candidates import Candidates
@@ -104,6 +104,7 @@ class Peer:
     records: int = 0
     in_sync: bool | None = None  # whether the peer had the same records as we at the last ping
     synced_s: float | None = None  # when the peer last had the same records as we
+    unsynced_s: float = 0.0  # for how long its earlier links were up since the two last agreed
     rejects: int = 0  # how many invalid records the peer sent
 
     @property
@@ -153,6 +154,12 @@ class Peer:
             return due_s
         return max(due_s, min(self.close_s, self.frame_s + FRAME_S_MAX))
 
+    def sync_age_s(self, now_s: float) -> float:
+        """Return for how long the peer has been linked since it last had the same records, over all links."""
+        if self.synced_s is None:
+            return self.unsynced_s + now_s - self.up_s
+        return now_s - self.synced_s
+
     def state(self, now_s: float) -> str:
         return "suspect" if now_s - self.heard_s >= self.quiet_s + self._close_after_s / 2 else "up"
 
@@ -163,6 +170,7 @@ class Membership:
         self.peers: dict[bytes, Peer] = {}
         self.candidates = Candidates(node_id, self.peers.keys(), join, rng)
         self._now_s = 0.0
+        self._unsynced_s: LRUCache[bytes, float] = LRUCache(LINKS_MAX)  # of former peers, for their next link
         self._bans: TTLCache[bytes, str] = TTLCache(BANS_MAX, BAN_S, timer=lambda: self._now_s)
 
     def refusal(self, hello: Hello, *, dialled: bool, now: Now) -> tuple[str, str] | None:
@@ -209,6 +217,7 @@ class Membership:
             now.s,
             ping_later_s=0.0 if self.node_id < peer else HIGHER_ID_PINGS_LATER_S,
             records=hello.records,
+            unsynced_s=self._unsynced_s.pop(peer, 0.0),
             offset_ms=hello_offset_ms(event.ours, hello, now.wall_ms, event.rtt_s),
             least_offset_ms=hello.wall_ms - now.wall_ms,
             least_answer_s=event.rtt_s,
@@ -218,8 +227,12 @@ class Membership:
             self.candidates.link_up(peer, event.address)
 
     def link_down(self, peer: bytes, reason: str, now: Now) -> None:
-        if self.peers.pop(peer, None) is not None:
-            self.candidates.link_down(peer, reason, now)
+        gone = self.peers.pop(peer, None)
+        if gone is None:
+            return
+        if not gone.in_sync:
+            self._unsynced_s[peer] = gone.sync_age_s(now.s)
+        self.candidates.link_down(peer, reason, now)
 
     def heard(self, peer: bytes, now: Now, *, is_part: bool = False) -> None:
         """Note that a frame, or a part of one, has arrived."""

@@ -330,9 +330,8 @@ def _peers(facts: Facts, node: NodeState) -> Iterator[Finding]:
         if peer.drops >= DROPS_WARN and peer.state != "stopped" and node.tier == "mesh":
             found = f"the link to {peer.name} has ended {peer.drops} times in the last 10 minutes"
             fix = (
-                "the log has each reason; the network may be interrupted or overloaded; only if short posts"
-                " arrive and each post of 5 kB ends the link, the path drops large packets:"
-                " lower the MTU (try 1280) or clamp the MSS on the router or VPN"
+                "the log has each reason; the network may be interrupted or overloaded; if it drops large"
+                " packets, lower the MTU (try 1280) or clamp the MSS on the router or VPN"
             )
             yield Finding("link", "warning", found, fix)
     if heard := facts.responses.heard_in_vain:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from node.apps.alerts.status.links import member_warnings
 from tests.sim.members.endings import ends_with
 from tests.sim.members.host import Disk, MemberHost
 from tests.sim.members.house import House
@@ -86,12 +87,18 @@ def test_a_node_can_leave_for_good():
 def test_the_limit_of_members_holds_until_there_is_room(monkeypatch):
     for module in ("machines", "own_entry"):
         monkeypatch.setattr(f"cluster.registry.{module}.MEMBERS_MAX", 4)
+    monkeypatch.setattr("node.apps.alerts.status.links.MEMBERS_MAX", 4)
     house = House()
     nas, pi, _ = house.boxes
     late = [house.add(name) for name in ("a", "b", "c")]
     house.world.run(5)
     assert len(pi.host.table.of_kind("member")) == 4
     assert sum(box.host.machines.is_beyond_limit for box in late) == 2
+    for host in house.world.living():
+        (warning,) = member_warnings(host.machines)
+        who = "this machine is" if host.machines.is_beyond_limit else "further machines are"
+        assert warning.found.startswith(f"{who} not watched")
+        assert "dayfly forget" in warning.fix
     house.stop(nas, how="leave")
     house.world.run(1)
     house.forget(nas, at=pi)

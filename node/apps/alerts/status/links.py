@@ -1,10 +1,10 @@
-"""The status's warnings about missing links to other nodes, a missing membership, and a backlog."""
+"""The status's warnings about missing links to other nodes, the limit of members, and a backlog."""
 
 from collections.abc import Sequence
 
 from cluster.engine.contacts import Contact
-from cluster.registry.machines import MEMBERS_MAX
-from cluster.status import ClusterStatus, PeerView, sync_ages_s
+from cluster.registry.machines import MEMBERS_MAX, Machines
+from cluster.status import ClusterStatus, PeerView
 from node.schema.backlog import BEHIND_FIX, describe_backlog
 from node.schema.notify import WarningView
 
@@ -28,20 +28,25 @@ def link_warnings(cluster: ClusterStatus, is_cut_off: bool) -> list[WarningView]
     is_anyone_expected = any(peer.down_after_s or not peer.member for peer in cluster.peers)
     if cluster.isolated and is_anyone_expected and not is_cut_off:
         return [WarningView("this node should have peers and has none", "run dayfly doctor")]
-    if cluster.is_beyond_limit:
-        found = f"this machine is not watched: the cluster already has {MEMBERS_MAX} members"
-        return [WarningView(found, "make room: dayfly forget NAME")]
     return []
 
 
-def backlog_warnings(
-    held: int, peers: Sequence[PeerView], contacts: Sequence[Contact], now_s: float
-) -> list[WarningView]:
+def member_warnings(machines: Machines) -> list[WarningView]:
+    """Warn at the limit of members. Every node does, because one that found no room may have died since."""
+    if machines.is_beyond_limit:
+        found = f"this machine is not watched: the cluster already has {MEMBERS_MAX} members"
+    elif len(machines) >= MEMBERS_MAX:
+        found = f"further machines are not watched: the cluster already has {MEMBERS_MAX} members"
+    else:
+        return []
+    return [WarningView(found, "make room: dayfly forget NAME")]
+
+
+def backlog_warnings(held: int, peers: Sequence[PeerView], contacts: Sequence[Contact]) -> list[WarningView]:
     """Warn if this node, which has `held` records, has been behind a peer for a while."""
-    ages_s = sync_ages_s(peers, contacts, now_s)
-    # A contact also counts as in sync if a full store keeps the two from agreeing. That has its own warning.
-    differing = {contact.node_id.hex() for contact in contacts if not contact.in_sync}
-    overdue = [peer for peer in peers if peer.id in differing and ages_s[peer.id] >= BEHIND_WARN_S]
+    # A full store has its own warning.
+    ids = {each.node_id.hex() for each in contacts if each.can_agree and each.sync_age_s >= BEHIND_WARN_S}
+    overdue = [peer for peer in peers if peer.id in ids]
     if backlog := describe_backlog(held, overdue):
         return [WarningView(f"this node is {backlog}", BEHIND_FIX)]
     return []

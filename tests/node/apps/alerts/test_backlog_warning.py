@@ -3,34 +3,52 @@
 import pytest
 
 from cluster.engine.contacts import Contact
+from cluster.protocol.engine_io import LinkDown
 from cluster.status import PeerView
 from node.apps.alerts.status.links import backlog_warnings
+from tests.fakes.mesh import Mesh
 
-NOW_S = 5000.0
 
-
+@pytest.mark.parametrize("in_sync", [False, None], ids=["differs", "not compared on this link"])
 @pytest.mark.parametrize(
-    ("synced_s", "linked_s", "can_agree", "warns"),
-    [
-        (59, 1000, True, False),
-        (60, 1000, True, True),
-        (None, 59, True, False),
-        (None, 60, True, True),
-        (600, 1000, False, False),
-    ],
+    ("age_s", "can_agree", "warns"), [(59, True, False), (60, True, True), (600, False, False)]
 )
-def test_the_warning_comes_after_a_minute_if_the_nodes_can_agree(synced_s, linked_s, can_agree, warns):
-    shop = PeerView("01", "shop", "", "", "up", in_sync=False, synced_s=synced_s, records=27_000)
+def test_the_warning_comes_after_a_minute_if_the_nodes_can_agree(in_sync, age_s, can_agree, warns):
+    shop = PeerView("01", "shop", "", "", "up", in_sync=in_sync, records=27_000)
     lost = PeerView("02", "boat", "", "", "lost")
     contact = Contact(
         node_id=b"\x01",
-        up_s=NOW_S - linked_s,
+        up_s=0,
         clock_ms=0,
         offset_ms=0,
         answered=True,
-        in_sync=not can_agree,
+        in_sync=in_sync is None or not can_agree,
         compared_s=0,
         comparing=False,
+        sync_age_s=age_s,
+        can_agree=can_agree,
     )
-    found = [warning.found for warning in backlog_warnings(16_789, [shop, lost], [contact], NOW_S)]
+    found = [warning.found for warning in backlog_warnings(16_789, [shop, lost], [contact])]
     assert found == (["this node is behind shop by about 10,000 records"] if warns else [])
+
+
+def test_the_time_out_of_sync_adds_up_over_links_until_the_nodes_agree():
+    mesh = Mesh(multicast=False)
+    vps = mesh.add(1)
+    shop = mesh.add(2, join=(vps.address,))
+
+    def age_after(linked_s):
+        mesh.run_until(lambda: bool(vps.links), 60)
+        mesh.run(linked_s)
+        (contact,) = vps.engine.contacts(vps.now()).peers
+        mesh.cut = {frozenset((vps.node_id, shop.node_id))}
+        mesh.disconnect(vps, shop.node_id, "reset")
+        vps.feed(LinkDown(shop.node_id, "reset"))
+        mesh.run(100)
+        mesh.cut.clear()
+        return contact.sync_age_s
+
+    # A link of one second ends before the first comparison.
+    assert [age_after(1) for _ in range(4)] == pytest.approx([1, 2, 3, 4], abs=0.1)
+    assert age_after(10) < 3
+    assert age_after(1) == pytest.approx(1, abs=0.1)
