@@ -74,6 +74,11 @@ def future_ms(text: str, now_ms: int, zone: tzinfo | None = None) -> int:
     return due_ms
 
 
+def utc_time(time_ms: int) -> datetime:
+    """Convert Unix milliseconds. Unlike `datetime.fromtimestamp`, this works after 2038 on 32 bits."""
+    return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=time_ms)
+
+
 def _meanings(words: str, now_ms: int, zone: tzinfo | None) -> Iterator[int]:
     """Yield the times that `words` can mean, earliest first."""
     if iso := _ISO.fullmatch(words.lower()):

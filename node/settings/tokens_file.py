@@ -16,6 +16,7 @@ from typing import Any
 from cluster.tokens.entry import Entry, format_prefix, key_of, parse_prefix
 from node.inputs.duration import DAY_S, duration_s
 from node.inputs.prefix import prefix_warning
+from node.inputs.times import utc_time
 from node.settings.key_files import KeyFileError, read_key_text
 
 VERSION = "v1"
@@ -71,7 +72,7 @@ def format_line(entry: Entry) -> str:
     if entry.is_unifiedpush:
         words.append("unifiedpush")
     if entry.expires_ms is not None:
-        words.append(f"expires={datetime.fromtimestamp(entry.expires_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}")
+        words.append(f"expires={utc_time(entry.expires_ms):%Y-%m-%dT%H:%M:%SZ}")
     return shlex.join(words)
 
 

@@ -4,7 +4,6 @@ import json
 import secrets
 import sys
 from collections.abc import Callable, Sequence
-from datetime import datetime
 from typing import Any
 from urllib.parse import quote
 
@@ -19,6 +18,7 @@ from dayfly.cli.reload import choose, own_node_option
 from dayfly.cli.table import print_table, wrapped
 from dayfly.running.local import admin_response
 from node.client.request import BadOption, secret_option
+from node.inputs.times import utc_time
 from node.process.terminal import EXIT_PARTIAL
 from node.schema.admin import AddedTokenView, RevokedView, TokensView, TokenView
 from node.settings.tokens_file import RIGHTS, comma_warning, expiry_ms, format_line, make_entry
@@ -241,7 +241,11 @@ def _end(entry: TokenView) -> str:
         return entry.state
     if entry.expires_at is None:
         return "never"
-    return f"{datetime.fromtimestamp(entry.expires_at / 1000).astimezone():%Y-%m-%d %H:%M}"
+    expires = utc_time(entry.expires_at)
+    try:
+        return f"{expires.astimezone():%Y-%m-%d %H:%M}"
+    except OverflowError:  # A 32-bit system has no local time after 2038.
+        return f"{expires:%Y-%m-%d %H:%M} UTC"
 
 
 def _name(nodes: Sequence[str], sentence: str) -> None:

@@ -6,7 +6,7 @@ import re
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import partial
 from io import BufferedReader
 from itertools import pairwise
@@ -39,11 +39,10 @@ def _due_time(_ctx: click.Context, _param: click.Parameter, value: str | None) -
     """Click callback. The command resolves the time, because the node may be in another zone."""
     if value is None:
         return None
-    from node.inputs.times import future_ms
+    from node.inputs.times import future_ms, utc_time
 
     try:
-        due_ms = future_ms(value, now_ms())
-        return datetime.fromtimestamp(due_ms / 1000, UTC)
+        return utc_time(future_ms(value, now_ms()))
     except (ValueError, OverflowError, OSError) as error:
         raise click.BadParameter(str(error)) from None
 

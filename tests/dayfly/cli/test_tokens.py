@@ -3,10 +3,13 @@
 import signal
 import subprocess
 from contextlib import contextmanager
+from datetime import datetime
+from types import SimpleNamespace
 
 import pytest
 
 from cluster.tokens.entry import is_token, key_of
+from dayfly.cli.access.token import _end
 from dayfly.running.local import running_nodes
 from node.client import Client, NodeRefused
 from node.settings.key_files import KeyFileError
@@ -37,6 +40,23 @@ def watching(node, token):
             yield watch
         finally:
             watch.kill()
+
+
+def test_an_end_after_2038_is_printed_on_32_bits(monkeypatch):
+    class Narrow(datetime):
+        """Fails in the two methods that need the system's `time_t`."""
+
+        def astimezone(self, *_):
+            raise OverflowError("timestamp out of range for platform time_t")
+
+        fromtimestamp = astimezone
+
+    monkeypatch.setattr("node.inputs.times.datetime", Narrow)
+    monkeypatch.setattr("node.settings.tokens_file.datetime", Narrow)
+    rights = {"read": ["*"], "post": [], "retract": []}
+    entry = make_entry(key_of("t"), "far", rights, encode=False, expires_ms=2_208_988_800_000)
+    assert format_line(entry).endswith("expires=2040-01-01T00:00:00Z")
+    assert _end(SimpleNamespace(state="valid", expires_at=entry.expires_ms)) == "2040-01-01 00:00 UTC"
 
 
 def test_a_line_is_read_as_it_was_written(tmp_path):
