@@ -112,6 +112,12 @@ def test_both_manifests_run_the_same_container() -> None:
     assert ours == theirs
 
 
+def test_a_pod_answers_to_the_names_of_both_services() -> None:
+    hosts = variables("kubernetes/statefulset.yaml")["DAYFLY_HTTP_HOST"].split(", ")
+    domains = ("", ".$(NAMESPACE)", ".$(NAMESPACE).svc", ".$(NAMESPACE).svc.cluster.local")
+    assert hosts == [service + domain for service in ("dayfly", "dayfly-peers") for domain in domains]
+
+
 def test_the_image_is_built_from_files_that_exist() -> None:
     """Each exception in the ignore file names a file or folder of the repository."""
     lines = (DEPLOY / "Dockerfile.dockerignore").read_text().splitlines()

@@ -53,7 +53,9 @@ spec:
             # The names that clients may use. For an Ingress, add its host name.
             - name: DAYFLY_HTTP_HOST
               value: >-
-                dayfly, dayfly.$(NAMESPACE), dayfly.$(NAMESPACE).svc, dayfly.$(NAMESPACE).svc.cluster.local
+                dayfly, dayfly.$(NAMESPACE), dayfly.$(NAMESPACE).svc, dayfly.$(NAMESPACE).svc.cluster.local,
+                dayfly-peers, dayfly-peers.$(NAMESPACE), dayfly-peers.$(NAMESPACE).svc,
+                dayfly-peers.$(NAMESPACE).svc.cluster.local
           ports:
             - {name: http, containerPort: 8080}
             - {name: peer, containerPort: 7946}
