@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from hypercorn.typing import HTTPScope, WebsocketScope
 from msgspec import structs
 
-from api.access.proxies import FORWARDED
+from api.access.proxies import BY_NAME, FORWARDED
 from cluster.address import WILDCARD_HOSTS, counted_address, format_address
 from cluster.client_url import LinkedPeer
 from cluster.status import PeerView
@@ -53,7 +53,7 @@ class ClientLocation:
     @classmethod
     def of(cls, scope: HTTPScope | WebsocketScope, public_url: str) -> Self:
         headers = {name: value.decode("latin-1").lower() for name, value in scope["headers"]}
-        address = (scope["client"] or ("",))[0]
+        address = (scope["client"] or ("",))[0].removesuffix(BY_NAME)
         server, port = scope["server"] or ("", 0)
         authority = headers.get(b"host") or format_address(server, port or 0)
         is_https = (

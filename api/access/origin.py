@@ -45,7 +45,7 @@ def check_host_and_origin(
     # Health checks over HTTP/1.0 may send no Host. They send no Origin either, and browsers always send Host.
     host = hosts[0] if hosts else ""
     # With DNS rebinding, the browser believes that the node belongs to the attacker's site, and sends the
-    # name of that site as Host. So the node answers only to names that no attacker can own.
+    # name of that site as Host. So the node answers only to names that no site on the internet can own.
     if hosts and not _answers_to(host, hosts_allowed):
         return Problem(
             "bad-host",
@@ -62,7 +62,7 @@ def check_host_and_origin(
         return Problem(
             "bad-origin",
             f"web pages of other sites ({origins[0][:256]!r}) cannot use this node;"
-            " to allow one, start the node with --http-origin",
+            " to allow one, start the node with --http-origin or DAYFLY_HTTP_ORIGIN set to that address",
         )
     return None
 
@@ -123,6 +123,12 @@ def _answers_to(host: str, hosts_allowed: frozenset[str]) -> bool:
     except ValueError:
         return False
     return True
+
+
+@lru_cache(HOSTS_KEPT)
+def name_of(host: bytes) -> str:
+    """Return the name in a `Host` header, in the form of the allowed hosts."""
+    return (_split(host.decode("latin-1")) or ("", None))[0]
 
 
 def port_of(host: str) -> int | None:

@@ -1,7 +1,8 @@
 """Find the client behind a reverse proxy.
 
 Limits and logs know a client by one string. It is a loopback address only for a program that is connected
-directly, so no rule needs to know about proxies to tell what is local.
+directly, and not under a name that a neighbour can claim. So no rule needs to know about proxies or names to
+tell what is local.
 """
 
 import re
@@ -9,12 +10,16 @@ from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
 from typing import Final
 
+from api.access.origin import name_of
 from api.access.rates import is_own_machine
 
 # A request with one of these may come from another machine, even if the proxy runs on this one.
 FORWARDED: Final = frozenset(
     {b"forwarded", b"via", b"x-forwarded-for", b"x-forwarded-host", b"x-forwarded-proto", b"x-real-ip"}
 )
+
+# Follows the loopback address of a client that used one of `Access.untrusted_names`.
+BY_NAME: Final = " by host name"
 
 # Entries of `X-Forwarded-For` that are read, from the right.
 HOPS_MAX: Final = 8
@@ -30,18 +35,33 @@ class Sender:
 
     Attributes:
         is_trusted: whether `--trusted-proxy` names it.
-        plain_client: the client of a request without a header in `FORWARDED`.
+        untrusted_names: the hosts under which it does not count as local. Empty if it never does.
+        plain_client: the client of a request without such a host, and without a header in `FORWARDED`.
         is_unencrypted: whether such a request has come unencrypted from another machine.
     """
 
-    __slots__ = ("_address", "_is_wire_plain", "_trusted", "is_trusted", "is_unencrypted", "plain_client")
+    __slots__ = (
+        "_address",
+        "_is_wire_plain",
+        "_trusted",
+        "is_trusted",
+        "is_unencrypted",
+        "plain_client",
+        "untrusted_names",
+    )
 
-    def __init__(self, address: str, trusted: Sequence[IPv4Network | IPv6Network] = ()) -> None:
+    def __init__(
+        self,
+        address: str,
+        trusted: Sequence[IPv4Network | IPv6Network] = (),
+        untrusted_names: frozenset[str] = frozenset(),
+    ) -> None:
         self._address = address
         self._trusted = trusted
         self.is_trusted = bool(trusted) and self._trusts(_parse(address))
         # nginx adds no header by itself, so nothing from a proxy's address can count as local.
         self.plain_client = self._as_proxy() if self.is_trusted else address
+        self.untrusted_names = untrusted_names if is_own_machine(self.plain_client) else frozenset[str]()
         self._is_wire_plain = self.is_unencrypted = False
 
     def connected(self, server: str, *, is_tls: bool) -> None:
@@ -60,10 +80,12 @@ class Sender:
         is_tls = scheme.startswith((b"https", b"wss")) or b"proto=https" in forwarding.get(b"forwarded", b"")
         return self._is_wire_plain or not is_tls
 
-    def client(self, headers: Iterable[tuple[bytes, bytes]]) -> str:
+    def client(self, headers: Sequence[tuple[bytes, bytes]]) -> str:
         """Return whom to count a request against. Header names are in lower case."""
         forwarding = [pair for pair in headers if pair[0] in FORWARDED]
         if not forwarding:
+            if self.untrusted_names and name_of(dict(headers).get(b"host", b"")) in self.untrusted_names:
+                return self._address + BY_NAME
             return self.plain_client
         if not self.is_trusted:
             return self._as_proxy()

@@ -24,7 +24,7 @@ from api.access.grant_watcher import GrantWatcher
 from api.access.named import NamedTokens, not_ready
 from api.access.origin import SAFE_METHODS, check_host_and_origin, check_posting_get, cors_headers
 from api.access.policy import PING_PATHS_PREFIX, Policies, Policy
-from api.access.proxies import FORWARDED
+from api.access.proxies import BY_NAME, FORWARDED
 from api.access.rates import AddressRates, count_lines, is_own_machine
 from api.access.topics import credentials_in
 from api.access.unencrypted import Unencrypted
@@ -85,8 +85,11 @@ class Access:
         open_retract: let remote clients retract even if posting needs no credentials.
         origins_allowed: other sites whose pages may use the node.
         trusted_proxies: the senders whose `X-Forwarded-For` names the client.
+        machine_names: further hosts to allow, which the user has not named.
 
     Attributes:
+        untrusted_names: the hosts that only `machine_names` allows. A neighbour can claim one, serve a page
+            under it, and rebind it to loopback. So `Sender.client` takes no such request for a local one.
         policies: the exceptions that routes declare; `create_app` adds them.
         ntfy_paths: set by `create_app`, for the server: it treats their errors and large bodies apart.
         named: set by `create_app`, which knows the node.
@@ -103,6 +106,7 @@ class Access:
         open_retract: bool = False,
         origins_allowed: frozenset[str] = frozenset(),
         trusted_proxies: Sequence[IPv4Network | IPv6Network] = (),
+        machine_names: frozenset[str] = frozenset(),
     ) -> None:
         self.trusted_proxies = trusted_proxies
         self.policies = Policies()
@@ -114,7 +118,8 @@ class Access:
         self.grant_watcher = GrantWatcher()
         self.unencrypted = Unencrypted()
         self.credentials = credentials or Credentials()
-        self._hosts_allowed = hosts_allowed
+        self._hosts_allowed = hosts_allowed | machine_names
+        self.untrusted_names = machine_names - hosts_allowed
         self._spares_own_machine = posts_per_s is None
         rate = POSTS_PER_S if posts_per_s is None else posts_per_s
         self._posts = None if math.isinf(rate) else AddressRates(rate, rate)
@@ -151,12 +156,7 @@ class Access:
     ) -> Grant | Problem:
         """`path` is decoded and has no query. `address` is the client as `Sender.client` names it."""
         path = _as_routed(path)
-        problem = check_host_and_origin(
-            headers, method, is_websocket, self._hosts_allowed, self._origins_allowed
-        )
-        if problem is not None and problem.code == "bad-host":
-            # Apps such as ntfy do not show the text of the error.
-            self._log_rarely("refused a request", now_s, address=address, reason=problem.detail)
+        problem = self._check_site(headers, method, query, address, now_s, is_websocket=is_websocket)
         policy = self.policies.of(method, path)
         # A CORS preflight has no credentials.
         may_ask = method == "OPTIONS" and self.cors_headers(headers)
@@ -198,6 +198,20 @@ class Access:
             if retracts and grant.posts_anything and (problem := self.check_retract(headers, address)):
                 return problem
         return (self._check_rate(address, now_s) if writes else None) or grant
+
+    def _check_site(
+        self, headers: Headers, method: str, query: bytes, address: str, now_s: float, *, is_websocket: bool
+    ) -> Problem | None:
+        """Check host and origin. Log a refusal, because browsers and apps such as ntfy hide its text."""
+        allowed = self._hosts_allowed, self._origins_allowed
+        problem = to_log = check_host_and_origin(headers, method, is_websocket, *allowed)
+        # A page that may not post gets no CORS headers, so its reads and preflights fail in the browser.
+        # Only the URLs in a video's manifest, which name a `result`, are open to all origins.
+        if problem is None and method in SAFE_METHODS and not query.startswith(b"result="):
+            to_log = check_host_and_origin(headers, "POST", is_websocket, *allowed)
+        if to_log is not None and self._logged.allows(now_s, to_log.code):
+            _log.warning("refused a request", address=address, reason=to_log.detail)
+        return problem
 
     def _is_public_topic(self, policy: Policy) -> bool:
         """Return whether an anonymous entry of the token table lets anybody post to this topic."""
@@ -344,6 +358,8 @@ class Access:
             "this node needs no password, so only programs on its own machine can retract records;"
             " ask a node on your machine, or start this one with --write-token or --open-retract"
         )
+        if address.endswith(BY_NAME):
+            detail += "; a request under the machine's name is never local, so use localhost"
         if self.trusted_proxies:
             detail += "; a request from an address in --trusted-proxy is never local"
         return Problem("local-only", detail)

@@ -138,7 +138,9 @@ async def answer_small(
     """Check access, store, and return the serialised response. None leaves a large poll to hypercorn."""
     reply: Reply | None
     now_s, sender = trio.current_time(), slot.sender
-    address = sender.client(post.headers) if post.is_forwarded else sender.plain_client
+    address = sender.plain_client
+    if post.is_forwarded or sender.untrusted_names:
+        address = sender.client(post.headers)
     CAME_PLAIN.set(sender.came_unencrypted(post.headers) if post.is_forwarded else sender.is_unencrypted)
     try:
         if sender.is_trusted and (problem := slot.acquire(address)):

@@ -250,7 +250,7 @@ class ClientSlot:
 
     def __init__(self, state: ServerState, address: str, *, may_be_proxy: bool = True) -> None:
         self._state = state
-        self.sender = Sender(address, state.access.trusted_proxies)
+        self.sender = Sender(address, state.access.trusted_proxies, state.access.untrusted_names)
         self.holder = self._own = None if may_be_proxy and self.sender.is_trusted else address
         self.subscriber: str | None = None
         self.counted = None if self._own is None else counted_address(self._own)

@@ -1,5 +1,6 @@
 """Start the servers for a node's clients: HTTP, and Redis if it is configured."""
 
+import socket
 import ssl
 from collections.abc import Generator
 from contextlib import contextmanager
@@ -32,10 +33,12 @@ from dayfly.running.control import Control
 from eventbus.log import Logger
 from node.data.saved_unencrypted import keep_unencrypted, read_unencrypted
 from node.inputs.duration import DAY_S
+from node.names.host_names import host_names
 from node.node import Node
 from node.schema.node import UpstreamStatistics
 from node.settings.certificates import CERTIFICATE_FILE, EXPIRY_WARNING_DAYS
 from node.settings.config import Config
+from node.settings.exposure import is_local_only
 
 _log = Logger("dayfly.node")
 
@@ -165,6 +168,8 @@ def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> A
     )
     # With ed25519 only the publisher can retract, so the client's address does not matter.
     open_retract = config.open_retract or config.validator == "ed25519"
+    # A neighbour can claim these names, and would reach a node on loopback through its user's browser.
+    machine_names = [] if is_local_only(config.http) else host_names(socket.gethostname())
     return Access(
         config.http_host,
         credentials,
@@ -173,6 +178,7 @@ def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> A
         open_retract=open_retract,
         origins_allowed=config.http_origin,
         trusted_proxies=config.trusted_proxy,
+        machine_names=frozenset(machine_names),
     )
 
 

@@ -1,6 +1,5 @@
 """The certificate that a set-up makes for its client port (docs/reference/setup.md says why)."""
 
-import re
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address, ip_network
@@ -11,6 +10,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from node.names.host_names import DNS_NAME
+
 # Apple's systems refuse more than 825 days, counting both ends, even if the user trusts the certificate.
 VALIDITY: Final = timedelta(days=824)
 
@@ -18,20 +19,6 @@ VALIDITY: Final = timedelta(days=824)
 BACKDATED: Final = timedelta(days=2)
 
 _LABEL: Final = "Dayfly on"
-
-_DNS_NAME: Final = re.compile(r"(?!-)[a-z0-9-]{1,63}(?<!-)(\.(?!-)[a-z0-9-]{1,63}(?<!-))*")
-
-
-def host_names(hostname: str) -> list[str]:
-    """Return the full, short and mDNS name, as far as a certificate can hold them."""
-    try:
-        full = hostname.encode("idna").decode().lower().removesuffix(".")
-    except UnicodeError:
-        return []
-    short = full.partition(".")[0]
-    if short == "localhost" or short.isdigit():
-        return []
-    return [name for name in dict.fromkeys((full, short, f"{short}.local")) if _DNS_NAME.fullmatch(name)]
 
 
 def can_hold(host: str) -> bool:
@@ -123,5 +110,5 @@ def _general_names(hosts: Iterable[str]) -> Iterable[x509.GeneralName]:
         try:
             yield x509.IPAddress(ip_address(host))
         except ValueError:
-            if _DNS_NAME.fullmatch(host):
+            if DNS_NAME.fullmatch(host):
                 yield x509.DNSName(host)

@@ -18,12 +18,13 @@ import ifaddr
 
 from cluster.keys.cluster_key import ClusterKey
 from node import system as machine
+from node.names.host_names import host_names
 from node.process.clock import system_wall_ms
 from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
 from node.settings.config import Config, load
 from node.settings.folders import ForeignHome, config_folder, data_folder, for_writing
 from node.settings.key_files import KeyFileError, open_secret
-from node.settings.self_signed import host_names, new_private_key, self_signed
+from node.settings.self_signed import new_private_key, self_signed
 from node.settings.sources import FILE_NAME, ConfigError, gather, standing_file
 from node.settings.values import down_after_s
 from storage import system

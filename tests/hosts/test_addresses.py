@@ -124,3 +124,21 @@ def test_clients_are_not_sent_to_a_guessed_port_of_a_container():
         assert "http://10.77.0.1:18080" in get("/play/b.txt")[1]["content-security-policy"]
         policy = get("/play/b.txt", x_forwarded_proto="https")[1]["content-security-policy"]
         assert "http:" not in policy
+
+
+def test_a_node_beyond_loopback_answers_to_its_machines_names_but_not_as_to_a_local_client():
+    with network(2) as net, host_cluster() as cluster:
+        one, two = net.hosts
+        nas = lan_node(cluster, one, "Nas.example", "--http-host", "nas.example")
+        on_loopback = lan_node(cluster, two, "pi", "--http", "127.0.0.1:8080")
+        cluster.wait_listening()
+        for name, status in {"nas": 200, "nas.local": 200, "nas.evil.example": 421, "pi": 421}.items():
+            assert ask(two, "10.77.0.1", "GET", "/", Host=f"{name}:8080")[0] == status
+        assert on_loopback.ask("GET", "/", host="pi:8080").status == 421
+
+        nas.wait_ready().post("hello", "a")
+        for name in ("nas", "NAS.local.:8080"):
+            refused = nas.ask("DELETE", "/v1/records/a", host=name)
+            assert refused.status == 403
+            assert b"use localhost" in refused.body
+        assert nas.ask("DELETE", "/v1/records/a", host="nas.example").status == 200

@@ -9,7 +9,9 @@ import pytest
 
 from api.access.proxies import Sender
 from api.access.rates import is_own_machine
+from api.access.rules import Access
 from node.client import Client
+from tests.api.live import live
 from tests.dayfly.commands import dayfly
 from tests.processes import NodeProcess, cluster, wait_until
 
@@ -56,6 +58,16 @@ def test_only_a_trusted_proxy_can_claim_https() -> None:
         True,
         False,
     ]
+
+
+@pytest.mark.parametrize("fast", [True, False])
+async def test_loopback_under_the_machines_name_is_not_spared_the_rate_limit(fast, monkeypatch) -> None:
+    monkeypatch.setattr("api.access.rules.POSTS_PER_S", 0.001)
+    async with live(access=Access(posts_per_s=None, machine_names=frozenset({"nas"})), fast=fast) as running:
+        for host, status in (("nas", 200), ("nas", 429), ("localhost", 200), ("localhost", 200)):
+            client = await running.server.client()
+            await client.say(f"POST /news HTTP/1.1\r\nHost: {host}\r\nContent-Length: 1\r\n\r\nx".encode())
+            assert (await client.until(b"\r\n")).startswith(b"HTTP/1.1 %d" % status)
 
 
 @pytest.fixture(scope="module")

@@ -337,3 +337,22 @@ def test_by_default_only_other_machines_are_limited() -> None:
     assert take(access, 1, "10.0.0.1") == "too-many 1"
     assert take(Access(posts_per_s=1), 2, "127.0.0.1") == "too-many 1"
     assert take(Access(posts_per_s=inf), 10_000, "10.0.0.1") is None
+
+
+@pytest.mark.parametrize("method", ["POST", "OPTIONS", "GET"])
+def test_a_foreign_origin_is_logged_once_with_its_fix(method: str) -> None:
+    access = Access(origins_allowed=frozenset({"http://friend"}))
+
+    def logged(origin: bytes, host: bytes = b"localhost", method: str = method, query: bytes = b"") -> str:
+        headers = [(b"host", host), (b"origin", origin)]
+        with structlog.testing.capture_logs() as lines:
+            access.admit(headers, method, "/v1/records", "10.0.0.9", 0.0, is_websocket=False, query=query)
+        return "".join(line["reason"] for line in lines)
+
+    assert logged(b"http://localhost") == logged(b"http://friend") == ""
+    assert logged(b"http://localhost:8081", method="GET", query=b"result=1f") == ""
+    assert "--http-host" in logged(b"http://other", host=b"other")
+    reason = logged(b"http://localhost:5173")
+    assert "http://localhost:5173" in reason
+    assert "--http-origin" in reason
+    assert logged(b"http://localhost:5174") == ""

@@ -15,6 +15,7 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from dayfly.cli.connect.default_node import configured_node
+from node.names.host_names import host_names
 from node.settings import self_signed, setup
 from node.settings.folders import config_folder, data_folder
 from node.settings.sources import file_beside_setup
@@ -165,5 +166,5 @@ def test_the_certificate_suits_phones_and_is_renewed_for_new_names(home, monkeyp
     ],
 )
 def test_any_host_name_gives_a_certificate(hostname, names):
-    assert self_signed.host_names(hostname) == names
+    assert host_names(hostname) == names
     assert self_signed.self_signed(self_signed.new_private_key(), names, 1_800_000_000_000)
