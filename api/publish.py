@@ -283,6 +283,16 @@ async def wait_until_saved(node: Core, record: Record, wait: Wait | None = None,
         raise not_saved(error, warning or take_warning(node, record))
 
 
+async def wait_until_all_saved(node: Core) -> None:
+    """Wait until all records so far are in the journal, if there is one. Raises Problem.
+
+    A request that finds its work done calls this, because an earlier attempt may have done it only in memory.
+    """
+    error = await node.wait_until_saved(node.store_statistics().seq)
+    if error:
+        raise Problem("not-durable", f"{error}; a restart may undo the change; repeat the request")
+
+
 def partly_done(refusal: Problem, done: str) -> Problem:
     """Return the refusal of a later step of a request. It says what was `done`, not that nothing was."""
     cause = refusal.detail.partition("; nothing was ")[0]

@@ -14,7 +14,7 @@ from api.apps.series.values import check_name
 from api.errors import Problem
 from api.http.params import TIMEOUT, TTL, WAIT_FOR_NODES
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
-from api.publish import Wait, accepted, begin_wait, wait_until_saved
+from api.publish import Wait, accepted, begin_wait, wait_until_all_saved, wait_until_saved
 from api.routes.catching_up import require_ready
 from api.routes.posting import requested_wait
 from node.admission import OwnRecord
@@ -219,9 +219,7 @@ class _Indexes:
             accepted(node, node.admission.retract(file.record.id, None, node.wall_ms(), own=True))[0]
             for file in files
         ]
-        error = await node.wait_until_safe(tombstones) if tombstones else ""
-        if error:
-            raise Problem("not-durable", f"{error}; an old index is gone from memory, but not from the disk")
+        await wait_until_all_saved(node)
         return tombstones
 
 

@@ -16,6 +16,7 @@ from api.errors import Problem
 from api.http.params import parse_json, parse_limit
 from api.http.reply import json_response
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
+from api.publish import wait_until_all_saved
 from api.routes.catching_up import misses_need_ready
 from api.routes.posting import body_bytes
 from node.apps.files.files import File
@@ -40,6 +41,7 @@ class PostedJob(msgspec.Struct, frozen=True):
 
 
 _DECODER: Final = msgspec.json.Decoder(PostedJob)
+_ORDER_PROBLEMS: Final = ("not-found", "catching-up", "store-full", "not-durable")
 _list = operation(
     ResponseDoc(200, "The jobs.", {JSON: JobsView}),
     parameters=(
@@ -56,7 +58,7 @@ _list = operation(
 _post = operation(
     ResponseDoc(200, "The video is ready.", {JSON: VideoView}, {"Location": "Path of the video."}),
     ResponseDoc(202, "The cluster has the job.", {JSON: VideoView}, {"Location": "Path of the video."}),
-    problems=("bad-json", "not-found", "catching-up", "not-media", "too-long", "no-encoder", "store-full"),
+    problems=("bad-json", *_ORDER_PROBLEMS, "not-media", "too-long", "no-encoder"),
     body={JSON: PostedJob},
 )
 _JOB = ResponseDoc(200, "The job as it is now.", {JSON: VideoView})
@@ -98,6 +100,8 @@ def make_blueprint(node: Node) -> Blueprint:
             raise Problem(
                 problem.code, "this file cannot be encoded; a token that may read it learns why"
             ) from None
+        if view.state != "ready":
+            await wait_until_all_saved(node)
         headers = {**VIDEO_HEADERS, "location": video_path(view.id)} if _may_read(view) else VIDEO_HEADERS
         response = json_response(replace(_shown(view), resource_id=posted.resource_id), headers)
         response.status_code = 200 if view.state == "ready" else 202
@@ -112,7 +116,7 @@ def _add_orders(routes: Blueprint, node: Node) -> None:
 
     @routes.post("/v1/jobs/<key>/retry")
     @needs(Need.POST)
-    @operation(_JOB, problems=("not-found", "catching-up", "no-encoder", "store-full"), parameters=_KEY)
+    @operation(_JOB, problems=(*_ORDER_PROBLEMS, "no-encoder"), parameters=_KEY)
     @misses_need_ready(node)
     async def retry_job(key: str) -> Response:
         """Give a dead or cancelled job three more tries.
@@ -120,18 +124,22 @@ def _add_orders(routes: Blueprint, node: Node) -> None:
         This also ends the pause after a failed try. Any other job stays as it is."""
         require_encode()
         videos.retry(job := await _job(node, key, current_grant().may_post))
-        return json_response(_shown(videos.describe(job)), VIDEO_HEADERS)
+        view = videos.describe(job)
+        await wait_until_all_saved(node)
+        return json_response(_shown(view), VIDEO_HEADERS)
 
     @routes.delete("/v1/jobs/<key>")
     @needs(Need.RETRACT)
-    @operation(_JOB, problems=("not-found", "catching-up", "local-only", "store-full"), parameters=_KEY)
+    @operation(_JOB, problems=(*_ORDER_PROBLEMS, "local-only"), parameters=_KEY)
     @misses_need_ready(node)
     async def cancel_job(key: str) -> Response:
         """Cancel a job that waits or runs. The uploaded file stays.
 
         A job that has ended stays as it is."""
         videos.cancel(job := await _job(node, key, current_grant().may_retract))
-        return json_response(_shown(videos.describe(job)), VIDEO_HEADERS)
+        view = videos.describe(job)
+        await wait_until_all_saved(node)
+        return json_response(_shown(view), VIDEO_HEADERS)
 
 
 def _may_read(view: VideoView) -> bool:

@@ -18,7 +18,15 @@ from api.feeds.encodings import record_view
 from api.http.params import Query, check_utf8, parse_limit
 from api.http.reply import json_response, not_modified
 from api.openapi.declare import JSON, TEXT
-from api.publish import SLICE_LINES, Wait, accepted, begin_wait, partly_done, wait_for_registry
+from api.publish import (
+    SLICE_LINES,
+    Wait,
+    accepted,
+    begin_wait,
+    partly_done,
+    wait_for_registry,
+    wait_until_all_saved,
+)
 from api.routes.catching_up import require_ready, require_ready_if_preferred
 from api.routes.listing import PAGE_BYTES_MAX, PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
 from api.routes.records import record_response
@@ -191,6 +199,8 @@ async def _retract_records(
     error = await node.wait_until_safe(stored)
     if error:
         raise Problem("not-durable", f"{error}; the values are gone from memory, but not from the disk")
+    if not stored:
+        await wait_until_all_saved(node)
     return stored
 
 
