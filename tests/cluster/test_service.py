@@ -15,6 +15,7 @@ import trio
 from structlog.testing import capture_logs
 
 from cluster.broadcast.pull import SHARE_MAX
+from cluster.bus_listener import BURST_RECORDS
 from cluster.links.connector import REFUSALS_MAX
 from cluster.links.intake import ADMIT_RECORDS
 from cluster.links.link_log import LINKS_LOGGED_MAX
@@ -37,6 +38,7 @@ from cluster.protocol.messages import (
     Want,
     WireRecord,
 )
+from node.admission import PostedRecord
 from node.node import Node
 from tests.cluster.peer import ScriptedPeer, config, hello, running, until
 from tests.processes import free_port
@@ -603,6 +605,28 @@ async def test_last_records_arrive_even_if_the_peer_keeps_sending() -> None:
             nursery.cancel_scope.cancel()
 
         assert got == 40
+
+
+@pytest.mark.usefixtures("patient_goodbye")
+async def test_a_post_in_the_pause_after_a_burst_is_sent_before_the_goodbye(monkeypatch) -> None:
+    monkeypatch.setattr("cluster.bus_listener.GATHER_S", 3600.0)
+    async with running(config()) as node:
+        peer = await ScriptedPeer.connect(node)
+        await peer.link(node)
+        await until(lambda: len(node.cluster.links) == 1, "the peer is linked")
+        node.submit_many([PostedRecord("x", f"r{number}") for number in range(BURST_RECORDS)])
+        while not isinstance(await peer.receive(), Push):
+            pass
+
+        node.submit("last", "x", None)
+        node.close()
+        pushed = []
+        while not isinstance(message := await peer.receive(), Bye | None):
+            if isinstance(message, Push):
+                pushed += [record.id for record in message.records]
+        await peer.stream.aclose()
+
+        assert "last" in pushed
 
 
 async def test_records_of_a_peer_that_died_are_still_read() -> None:

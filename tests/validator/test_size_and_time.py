@@ -116,6 +116,13 @@ def test_the_smallest_and_largest_time_stamps_are_refused(time_stamp: int) -> No
     assert verdict.outcome is Outcome.IGNORE
 
 
+@pytest.mark.parametrize("middle", [T0 + 3_600_000, T0 - TTL_MS])
+def test_a_wrong_time_is_found_in_the_middle_of_a_batch(middle: int) -> None:
+    records = [Record.of("a", "b", "c", time_stamp) for time_stamp in (T0, middle, T0)]
+    assert TimeWindow(TTL_MS).all_pass(records[::2], T0)
+    assert not TimeWindow(TTL_MS).all_pass(records, T0)
+
+
 def test_the_reason_says_how_wrong_the_time_is() -> None:
     """If a clock is wrong, its owner can read in the log by how much."""
     window = TimeWindow(TTL_MS)
