@@ -84,9 +84,7 @@ shared_folder()  # before xdist starts its processes, which inherit the folder
 # Property tests use the same examples in every run, and no time limit can fail them on a busy machine.
 # `scripts/test --random` selects the other profile, which uses new examples.
 settings.register_profile("random", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.register_profile(
-    "fixed", settings.get_profile("random"), max_examples=20, derandomize=True, database=None
-)
+settings.register_profile("fixed", settings.get_profile("random"), derandomize=True, database=None)
 settings.load_profile("fixed")
 
 # Hypothesis also takes examples from constants in the loaded modules. We prevent that, because the examples

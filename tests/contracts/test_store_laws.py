@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from storage import IdTaken, Inserted, Store, StoreFull, StoreLimits
+from storage.memory.store import RESERVE_PARTS
 from tests.contracts.stores import (
     LIMITS,
     MINUTE_MS,
@@ -22,6 +23,7 @@ from tests.contracts.stores import (
 )
 from tests.fakes.precedence import winner
 from validator import Record
+from validator.special import may_use_reserve
 
 conflicting = st.lists(
     st.builds(
@@ -36,9 +38,25 @@ conflicting = st.lists(
 )
 
 
-@pytest.mark.heavy_after_first
-@every_store
-@given(records=conflicting, data=st.data())
+def law(heavy_examples=20, **strategies):
+    """Make a property test for each store. Those on a disk are heavy, and get fewer examples."""
+
+    def decorate(check):
+        @pytest.mark.hypothesis
+        @pytest.mark.heavy_after_first
+        @every_store
+        def test(make, request):
+            run = given(**strategies)(check)
+            if request.node.get_closest_marker("heavy"):
+                run = settings(max_examples=heavy_examples)(run)
+            run(make)
+
+        return test
+
+    return decorate
+
+
+@law(records=conflicting, data=st.data())
 def test_any_order_and_repetition_of_records_ends_in_the_same_state(
     make: MakeStore, records: list[Record], data: st.DataObject
 ) -> None:
@@ -54,9 +72,7 @@ def test_any_order_and_repetition_of_records_ends_in_the_same_state(
             assert store.statistics().bytes == sum(r.size_bytes for r in kept.values())
 
 
-@pytest.mark.heavy_after_first
-@every_store
-@given(slices=st.lists(conflicting, max_size=3), first_stays=st.booleans(), data=st.data())
+@law(slices=st.lists(conflicting, max_size=3), first_stays=st.booleans(), data=st.data())
 def test_add_many_gives_the_same_result_as_add_for_each(
     make: MakeStore, slices: list[list[Record]], first_stays: bool, data: st.DataObject
 ) -> None:
@@ -64,6 +80,7 @@ def test_add_many_gives_the_same_result_as_add_for_each(
     store is full.
     """
     limits = StoreLimits(data.draw(st.integers(1, 4)), data.draw(st.integers(70, 200)))
+    reserve = 0  # in bytes; so few records get no reserve in number
     with closing(make(TTL_MS, limits)) as together, closing(make(TTL_MS, limits)) as alone:
         for number, some in enumerate(slices):
             later_ms = number * TTL_MS
@@ -80,7 +97,9 @@ def test_add_many_gives_the_same_result_as_add_for_each(
             assert together.arrivals(0, wall_ms, 99) == alone.arrivals(0, wall_ms, 99)
             assert (held := together.statistics()) == alone.statistics()
             assert held.records <= limits.records_max
-            assert held.bytes <= limits.bytes_max
+            if any(may_use_reserve(record) for record in records):
+                reserve = limits.bytes_max // RESERVE_PARTS
+            assert held.bytes <= limits.bytes_max + reserve
             assert snapshot(together, wall_ms) == snapshot(alone, wall_ms)
 
 
@@ -162,10 +181,7 @@ actions = st.lists(
 )
 
 
-@pytest.mark.heavy_after_first
-@every_store
-@settings(max_examples=60)
-@given(script=actions)
+@law(heavy_examples=60, script=actions)
 def test_a_store_answers_like_a_dict_under_any_clock(
     make: MakeStore, script: list[tuple[str, int, str | None]]
 ) -> None:
@@ -191,9 +207,7 @@ def test_a_store_answers_like_a_dict_under_any_clock(
         assert len(store.window(b"", b"\xff" * 40)) == 0
 
 
-@pytest.mark.heavy_after_first
-@every_store
-@given(
+@law(
     script=st.lists(st.tuples(st.integers(0, 9), st.sampled_from("abcdefgh"), st.integers(0, 3)), max_size=60)
 )
 def test_a_reader_of_arrivals_resumes_without_loss_or_doubles(

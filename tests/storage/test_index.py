@@ -101,7 +101,7 @@ class IndexMachine(RuleBasedStateMachine):
         assert len(self.index._chunks) <= 2 * len(self.model) / (self.chunk // 2 + 1) + 1
 
 
-IndexMachine.TestCase.settings = settings(max_examples=60, stateful_step_count=30)
+IndexMachine.TestCase.settings = settings(stateful_step_count=30)
 test_an_index_answers_like_a_sorted_list = IndexMachine.TestCase
 
 

@@ -7,7 +7,7 @@ import gc
 import tracemalloc
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from storage import Inserted, MemoryStore, StoreLimits, open_store
@@ -22,7 +22,6 @@ def make_record(n: int, raw: str = "hello") -> Record:
     return Record.of(f"{n:032x}", raw, sign(raw), T0 + n)
 
 
-@settings(max_examples=60)
 @given(
     segment=st.integers(1, 5),
     count=st.integers(0, 30),

@@ -3,7 +3,7 @@
 from unittest.mock import Mock
 
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from eventbus import RecordExpired
@@ -68,7 +68,6 @@ STEPS = st.tuples(
 )
 
 
-@settings(max_examples=10)
 @given(st.lists(STEPS, min_size=30, max_size=60))
 def test_the_index_agrees_with_the_store(steps):
     node = Indexed(ttl_ms=30_000)
