@@ -18,16 +18,17 @@ PLANTED = "-n 3 tests/planted"
 
 @pytest.fixture
 def run(tmp_path):
-    for folder in (".venv/bin", "scripts"):
+    for folder in (".venv/bin", "scripts", ".ci"):
         (tmp_path / folder).mkdir(parents=True)
-    for script in ("scripts/test", "scripts/environment.sh"):
+    for script in ("scripts/test", "scripts/environment.sh", ".ci/run"):
         shutil.copy(ROOT / script, tmp_path / script)
     (tmp_path / ".venv/bin/python").write_text(PYTHON)
     (tmp_path / ".venv/bin/python").chmod(0o755)
+    (tmp_path / ".ci/install").symlink_to(tmp_path / ".venv/bin/python")
 
-    def run(*arguments, fails="nothing at all"):
+    def run(*arguments, fails="nothing at all", script="scripts/test"):
         environment = {"PATH": os.environ["PATH"], "FAILS": fails}
-        command = [tmp_path / "scripts/test", *arguments]
+        command = [tmp_path / script, *arguments]
         return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60)
 
     return run
@@ -42,6 +43,20 @@ def test_a_long_run_goes_on_after_a_failed_step_and_names_it_last(run, fails, st
     assert done.returncode == 1
     assert "== browser and videos: ok" in done.stdout
     assert done.stderr.splitlines()[-1] == f"== FAILED: {step}"
+
+
+@pytest.mark.parametrize(("fails", "status"), [("nothing at all", 0), ("--ignore", 1), ("javascript", 1)])
+def test_ci_ends_with_the_time_of_each_step(run, fails, status):
+    done = run(script=".ci/run", fails=fails)
+    assert done.returncode == status
+    *steps, total = done.stdout.partition("== the time of each step\n")[2].splitlines()
+    assert {"install", "JavaScript", "most tests", "simulators"} < {line.split(" s  ")[1] for line in steps}
+    assert "in all" in total
+
+
+def test_only_a_release_draws_new_examples(run):
+    assert run("--all", fails="profile=random").returncode == 0
+    assert run("--release", fails="profile=random").returncode == 1
 
 
 def test_the_tests_of_the_tools_run_on_request_and_before_a_release(run):
