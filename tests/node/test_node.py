@@ -271,6 +271,20 @@ async def test_the_sweep_wakes_for_the_end_of_the_oldest_record(
     assert 0 <= late_s < 0.05
 
 
+async def test_records_that_end_within_a_second_share_a_sweep(
+    node: Node, clock: Clock, autojump_clock: trio.testing.MockClock
+) -> None:
+    """The first record wakes the node. All others go a second later, although they need several slices."""
+    post(node, 3 * SWEEP_RECORDS)
+    clock.wall_ms += HOUR_MS - 2000
+    clock.goes = True
+    swept_s = set()
+    node.bus.listen(lambda _: swept_s.add(round(trio.current_time(), 2)))
+    async with running(node):
+        await trio.sleep(4)
+        assert (len(node), swept_s) == (0, {2, 3})
+
+
 async def test_a_clock_set_forward_is_noticed(
     node: Node, clock: Clock, autojump_clock: trio.testing.MockClock
 ) -> None:
