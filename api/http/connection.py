@@ -32,7 +32,7 @@ CROWD_RECEIVE_BYTES_MAX: Final = 8 * 1024
 # For a large upload. Each read costs a turn of the event loop in two tasks.
 UPLOAD_RECEIVE_BYTES_MAX: Final = 1024 * 1024
 
-# How long the fast path waits for a body. Many clients send head and body in two packets, microseconds apart.
+# How long the fast path waits for all packets of a body. A slower one goes to h11, and its time limits.
 FAST_WAIT_S: Final = 0.05
 
 # `write_timeout_s` applies to each piece of this size.
@@ -244,8 +244,7 @@ class ClientConnection:
         while data and not self._http.finished and (post := parse_post(self._state, data)):
             self._set_idle(False)
             if len(data) < post.end:
-                with trio.move_on_after(FAST_WAIT_S):
-                    data += await receive_some(self._stream, RECEIVE_BYTES_MAX)
+                data = await self._receive_until(data, post.end)
                 if len(data) < post.end:
                     break
             sent = await answer_small(self._state, post, data[post.start : post.end], self._slot, self._http)
@@ -256,6 +255,13 @@ class ClientConnection:
             self._set_idle(True)
             if post.closes or self._state.context.terminated.is_set():
                 await self._finish()
+        return data
+
+    async def _receive_until(self, data: bytes, size: int) -> bytes:
+        """Extend `data` until it has `size` bytes, the input ends, or `FAST_WAIT_S` is over."""
+        with trio.move_on_after(FAST_WAIT_S):
+            while len(data) < size and (more := await receive_some(self._stream, RECEIVE_BYTES_MAX)):
+                data += more
         return data
 
     async def _drain(self) -> None:

@@ -28,8 +28,9 @@ from node.inputs.json_text import DELAY_NAMES
 from node.schema.file_error import FileError
 from validator.attributes import Place, accepted_in
 
-# Half of one socket read, so head and body can arrive together. For a larger body the saving is negligible.
-FAST_BYTES_MAX: Final = 32 * 1024
+# A larger body costs three times as much in Quart. But this path reads a body before it checks credentials or
+# reserves memory, so each connection of a stranger can hold this much.
+FAST_BYTES_MAX: Final = 64 * 1024
 
 # People write these for `Dayfly-Title` and so on, because ntfy's routes take them.
 NTFY_HEADERS: Final = frozenset(

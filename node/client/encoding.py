@@ -7,7 +7,7 @@ from urllib.parse import quote, urlencode
 from node.inputs.text import NotText, decode, sniff
 
 # The JSON of a text up to this size usually fits the node's fast path.
-_SMALL_BYTES_MAX = 16 * 1024
+_SMALL_BYTES_MAX = 56 * 1024
 
 
 def require_text(raw: object) -> None:

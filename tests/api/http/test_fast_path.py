@@ -13,6 +13,7 @@ import pytest
 import structlog.testing
 import trio
 
+from api.http.connection import FAST_WAIT_S
 from api.http.fast_path import FAST_BYTES_MAX, parse_post
 from api.http.limits import HttpLimits
 from api.http.reply import Reply, media_type
@@ -140,6 +141,19 @@ async def test_only_bodies_that_arrive_at_once_take_the_fast_path(virtual_clock:
         for request in (CHUNKED, GET):
             assert (await client.ask(request)).body == b"hello"
         assert (len(fast.bodies), app.calls) == (3, 3)
+
+
+@pytest.mark.parametrize(("pause_s", "is_fast"), [(FAST_WAIT_S / 10, True), (FAST_WAIT_S / 2, False)])
+async def test_all_packets_of_a_body_share_one_wait(virtual_clock, pause_s, is_fast) -> None:
+    app, fast = PlainApp(), Fast()
+    async with running(app, fast_routes=fast.routes) as server:
+        client = await server.client()
+        await client.say(HELLO.removesuffix(b"hello"))
+        for byte in b"hello":
+            await trio.sleep(pause_s)
+            await client.say(bytes([byte]))
+        assert (await client.answer()).body == b"hello"
+        assert bool(fast.bodies) == is_fast
 
 
 async def test_large_and_chunked_posts_go_through_quart() -> None:
