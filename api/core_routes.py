@@ -39,7 +39,7 @@ _GO_ESCAPES = ((b"<", rb"\u003c"), (b">", rb"\u003e"), (b"&", rb"\u0026"))
 _GO_SEPARATORS = ((b"\xe2\x80\xa8", rb"\u2028"), (b"\xe2\x80\xa9", rb"\u2029"))
 
 
-class OriginalRecord(msgspec.Struct, frozen=True):
+class OriginalRecord(msgspec.Struct, frozen=True, gc=False):
     """A record: an id of your choice, a text, and the text's MD5 in hex. All fields are required."""
 
     id: Annotated[str, msgspec.Meta(examples=["greeting"])] = ""
@@ -177,24 +177,32 @@ def encode_piece(node: Core, after: bytes, allowed: Prefixes = ALL) -> tuple[byt
 
     Also return the key to continue from, which equals `after` at the end.
     """
-    records: list[bytes] = []
+    page = node.listing(after, LISTING_PIECE_RECORDS, bytes_max=LISTING_PIECE_BYTES)
+    reads_all = allowed == ALL
+    records: list[Record] = []
     size = 0
-    for key, record in node.listing(after, LISTING_PIECE_RECORDS, bytes_max=LISTING_PIECE_BYTES):
+    for key, record in page:
         after = key
-        if record is None or not is_readable(record, allowed):
-            continue
-        records.append(encode_as_go(record))
-        size += len(records[-1])
-        if size >= LISTING_PIECE_BYTES:
-            break
-    return b",".join(records), after
+        if record is not None and (reads_all or is_readable(record, allowed)):
+            records.append(record)
+            size += len(record.raw) if record.raw.isascii() else len(record.raw.encode())
+            if size >= LISTING_PIECE_BYTES:
+                break
+    piece = _encode_as_go(records)
+    # Escapes can make a text six times as large.
+    while len(piece) > 2 * LISTING_PIECE_BYTES and len(records) > 1:
+        del records[len(records) // 2 :]
+        after = records[-1].key
+        piece = _encode_as_go(records)
+    return piece, after
 
 
-def encode_as_go(record: Record) -> bytes:
-    data = msgspec.json.encode(OriginalRecord(record.id, record.raw, record.signature))
+def _encode_as_go(records: list[Record]) -> bytes:
+    """Return the items of a JSON array, without its brackets."""
+    data = msgspec.json.encode([OriginalRecord(each.id, each.raw, each.signature) for each in records])
     for plain, escaped in _GO_ESCAPES:
         data = data.replace(plain, escaped)
-    if b"\xe2\x80" in data:
+    if b"\xe2" in data:  # The search for one byte is much faster than that for several.
         for plain, escaped in _GO_SEPARATORS:
             data = data.replace(plain, escaped)
-    return data
+    return data[1:-1]

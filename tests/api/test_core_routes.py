@@ -11,6 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from api.core_routes import LISTING_PIECE_BYTES, encode_piece
+from node.core import Core
+from node.settings.config import load
+from node.settings.sources import gather
 from tests.api.nodes import forget_peak, lone_node, peak_mb, rss_mb
 from tests.dayfly.commands import dayfly
 from tests.processes import Answer, NodeProcess
@@ -98,6 +102,26 @@ def test_ids_and_signatures_are_escaped_alike(node: NodeProcess) -> None:
     """Ids, texts and signatures are escaped in the same way."""
     assert post(node, "<&\u2028>", "x").body == OK
     assert b'{"id":"\\u003c\\u0026\\u2028\\u003e",' in node.ask("GET", "/listAllRecentData").body
+
+
+@pytest.mark.parametrize("letter", "x<\N{BUTTERFLY}")
+async def test_pieces_are_bounded_after_escaping_and_skip_no_record(letter: str, tmp_path) -> None:
+    (tmp_path / "none.toml").touch()
+    core = Core(load(gather({"multicast": ["off"]}, {}, tmp_path / "none.toml")))
+    texts = [letter * size for size in [3000] * 100 + [200_000, 1]]
+    for number in range(250):  # The first piece has nothing to show.
+        core.submit(f"other/{number}", "x", None)
+    for number, text in enumerate(texts):
+        core.submit(f"mine/{number}", text, None)
+    listed = []
+    before, after = None, b""
+    while after != before:
+        before = after
+        piece, after = encode_piece(core, before, ("mine/",))
+        records = json.loads(b"[%b]" % piece)
+        assert len(piece) <= 2 * LISTING_PIECE_BYTES or len(records) == 1
+        listed += [record["raw"] for record in records]
+    assert listed == texts
 
 
 def test_the_listing_is_in_order_of_time_oldest_first(node: NodeProcess) -> None:
