@@ -24,7 +24,7 @@ from enum import IntEnum, auto
 
 import msgspec
 
-from node.client.log import log_change
+from node.client.log import log_change, may_log_change
 from node.client.request import BadOption, NodeAddress, connect, send_unchecked, trouble_in
 from node.client.resolver import Resolver
 from node.http_client.errors import CATCHING_UP, NodeUnreachable
@@ -60,6 +60,11 @@ class State(IntEnum):
     FAILED = auto()  # It did not answer.
 
 
+# The last logged state of each node that is not well, by label. All clients share it, because a log handler
+# may post each line with a new client. It has no lock, because a race costs only a repeated line.
+_logged: dict[str, State] = {}
+
+
 class _Known(msgspec.Struct):
     """The times are those of `time.monotonic`."""
 
@@ -70,7 +75,6 @@ class _Known(msgspec.Struct):
     doubted_s: float = math.inf  # when the first probe since its last answer began
     probe_took_s: float = 0.0  # the duration of its last answered probe
     is_probed: bool = False
-    logged: State = State.WELL
 
     def set(self, state: State) -> None:
         self.state = state
@@ -97,13 +101,15 @@ class NodeHealth:
         self.resolver = Resolver()
 
     def candidates(self, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
-        """Return the expanded addresses in the given order. This may wait for a lookup of the first."""
+        """Return the expanded addresses in the given order. This may wait for DNS."""
+        self.resolver.renew()
         if self.state(addresses[0]) is not State.FAILED:  # A lookup that fails can take seconds.
             self.resolver.prepare(addresses[0])
         return self.resolver.expand(addresses)
 
     def order(self, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
-        """Return the expanded addresses, best first, without waiting. Start the probes that are due."""
+        """Return the expanded addresses, best first. Start the lookups and probes that are due."""
+        self.resolver.renew()  # A probe carries the credentials too.
         expanded = self.resolver.expand(addresses)
         if len(expanded) == 1:
             return expanded
@@ -115,6 +121,7 @@ class NodeHealth:
         self, addresses: Sequence[NodeAddress], tried: Collection[NodeAddress] = (), *, in_order: bool = False
     ) -> NodeAddress | None:
         """Return the best address that was not tried, or with `in_order` the first. This may wait for DNS."""
+        self.resolver.renew()
         if tried and all(each in tried for each in self.resolver.expand(addresses)):
             self.resolver.wait(addresses, PROBE_S)
         while True:
@@ -259,19 +266,24 @@ class NodeHealth:
             log_change(address, problem)
 
     def _set(self, address: NodeAddress, state: State, why: str) -> None:
-        known = self._known[address.label]
-        known.set(state)
+        self._known[address.label].set(state)
         if state is State.FAILED:
             self.resolver.refresh(address)
-        # A name may have failed before its addresses were known. The first of them that answers ends that.
-        name = self._known[address.node]
-        if address.ip and state is State.WELL and name.logged is not State.WELL:
-            known.logged = name.logged
-            name.logged = State.WELL
-        if state not in (known.logged, State.RECOVERING):
-            known.logged = state
-            problems = {State.FAILED: f"has failed: {why}", State.TROUBLED: f"is unhealthy: {why}"}
-            self._unlogged.append((address, problems.get(state, "")))
+        if may_log_change():
+            self._note_change(address, state, why)
+
+    def _note_change(self, address: NodeAddress, state: State, why: str) -> None:
+        """Queue a line for the log, unless this process has already logged that state."""
+        if state is State.WELL:
+            of_address = _logged.pop(address.label, None)
+            # A name may have failed before its addresses were known. The first that answers ends that.
+            of_name = _logged.pop(address.node, None)
+            if of_address or of_name:
+                self._unlogged.append((address, ""))
+        elif state not in (_logged.get(address.label), State.RECOVERING):
+            _logged[address.label] = state
+            problem = "has failed" if state is State.FAILED else "is unhealthy"
+            self._unlogged.append((address, f"{problem}: {why}"))
 
     def _is_probed(self, address: NodeAddress) -> bool:
         return self._known[address.label].is_probed

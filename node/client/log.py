@@ -1,6 +1,7 @@
 """The client's log. `logging` is slow to import, so that waits until there is something to say."""
 
 import re
+import threading
 from functools import cache
 from typing import TYPE_CHECKING
 
@@ -8,6 +9,8 @@ from node.client.request import NodeAddress
 
 if TYPE_CHECKING:
     from logging import Logger
+
+_thread = threading.local()
 
 
 def log_warning(sentence: str) -> None:
@@ -22,10 +25,23 @@ def log_change(address: NodeAddress, problem: str) -> None:
     # A mistyped URL may hold a password or a token, and a foreign server's answer may hold line breaks.
     url = re.sub(r"(?<=://).*@|[?#].*", "", address.node)
     label = address.label.replace(address.node, url)
-    if problem:
-        _nodes_logger().warning("%s %s", label, " ".join(problem.replace(address.node, url).split()))
-    else:
-        _nodes_logger().info("%s is back", label)
+    _thread.is_logging = True
+    try:
+        if problem:
+            _nodes_logger().warning("%s %s", label, " ".join(problem.replace(address.node, url).split()))
+        else:
+            _nodes_logger().info("%s is back", label)
+    except Exception:  # noqa: S110 - the log itself has failed
+        # The request must still fail over. A handler may need the event loop's thread, and `logging` cannot
+        # be imported while Python exits.
+        pass
+    finally:
+        _thread.is_logging = False
+
+
+def may_log_change() -> bool:
+    """Return False within `log_change`, where a handler that posts would call itself without end."""
+    return not getattr(_thread, "is_logging", False)
 
 
 @cache

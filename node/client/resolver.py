@@ -3,6 +3,7 @@
 - A name is first looked up when a request is about to use it, so a spare node's name delays nobody.
 - Once it has an address, lookups run in a thread. One that fails changes nothing, because the DNS server may
   have died with a node.
+- A client that was idle waits for those threads, because its old addresses may be somebody else's by now.
 - A name with one address stays as it is, and each of its connections looks it up.
 - Several addresses may lead to one node. So `NodeAddress.node` keeps the name, and whatever is saved uses it.
 """
@@ -13,7 +14,6 @@ import socket
 import threading
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
 from typing import NamedTuple
@@ -23,6 +23,9 @@ from node.client.request import NodeAddress, no_answer
 
 # A name that is in use is looked up this often even without a failure, because a node may have moved.
 REFRESH_S = 60.0
+
+# How long a client waits for new lookups after it has made no request for `REFRESH_S`.
+_WAIT_S = 5.0
 
 # A lookup that is this recent also serves a connect, which would otherwise repeat it.
 _FRESH_S = 0.1
@@ -44,6 +47,8 @@ class Resolver:
         # The keys are URLs.
         self._lookups: dict[str, _Lookup] = {}
         self._threads: dict[str, threading.Thread] = {}
+        self._awaited: dict[str, tuple[threading.Thread, float]] = {}  # each with its deadline
+        self._used_wall_ns = time.time_ns()  # `time.monotonic` stands still while a laptop sleeps.
 
     def expand(self, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
         """Replace each name by the addresses that are known for it. This never waits."""
@@ -57,27 +62,33 @@ class Resolver:
         return list(dict.fromkeys(expanded))
 
     def prepare(self, address: NodeAddress) -> bool:
-        """Look a name up if that is due. Wait only while it has no address, and return whether it got one."""
-        if not _name_in(address.node):
-            return False
+        """Look a name up if it has no address yet, and return whether it got one."""
         lookup = self._lookups.get(address.node, _NEVER)
-        age_s = time.monotonic() - lookup.ended_s
-        if not lookup.ips and age_s > _FRESH_S:
-            self._look_up(address.node)
-            return bool(self._lookups[address.node].ips)
-        if age_s >= REFRESH_S:
-            self.refresh(address)
-        return False
+        if not _name_in(address.node) or lookup.ips or time.monotonic() - lookup.ended_s <= _FRESH_S:
+            return False
+        self._look_up(address.node)
+        return bool(self._lookups[address.node].ips)
+
+    def renew(self) -> None:
+        """Repeat the lookups that are due, before a request. Wait for them only if the client was idle."""
+        was_idle = abs(time.time_ns() - self._used_wall_ns) / 1e9 >= REFRESH_S
+        for url, lookup in self._lookups.copy().items():
+            if was_idle and len(lookup.ips) > 1:
+                if self._start(url):
+                    self._awaited[url] = (self._threads[url], time.monotonic() + _WAIT_S)
+                else:
+                    self._look_up(url)
+            elif time.monotonic() - lookup.ended_s >= REFRESH_S:
+                self._start(url)
+        # This comes after `_awaited` is set, so that the requests of other threads wait too.
+        self._used_wall_ns = time.time_ns()
+        for thread, deadline_s in self._awaited.copy().values():
+            thread.join(deadline_s - time.monotonic())
 
     def refresh(self, address: NodeAddress) -> None:
         """Start a lookup in the background, unless one is under way."""
-        thread = self._threads.get(address.node)
-        if not _name_in(address.node) or (thread is not None and thread.is_alive()):
-            return
-        thread = threading.Thread(target=self._look_up, args=[address.node], name="dayfly-dns", daemon=True)
-        with suppress(RuntimeError):  # Python starts no thread while it exits.
-            thread.start()
-            self._threads[address.node] = thread
+        if _name_in(address.node):
+            self._start(address.node)
 
     def wait(self, addresses: Sequence[NodeAddress], timeout_s: float) -> None:
         """Wait for the lookups that may replace remembered addresses."""
@@ -96,10 +107,22 @@ class Resolver:
             return replace(address, ip=lookup.ips[0])
         return address
 
+    def _start(self, url: str) -> bool:
+        """Start a lookup unless one is under way. Return False if no thread can be started."""
+        if url in self._threads and self._threads[url].is_alive():
+            return True
+        thread = threading.Thread(target=self._look_up, args=[url], name="dayfly-dns", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError:  # Python starts no thread while it exits, and `atexit` may still post.
+            return False
+        self._threads[url] = thread
+        return True
+
     def _look_up(self, url: str) -> None:
         before = self._lookups.get(url, _NEVER).ips
         try:
-            found = _ips_of(_name_in(url))
+            found = _ips_of(url)
         except OSError as error:
             self._lookups[url] = _Lookup(before, error.strerror or str(error), time.monotonic())
             return
@@ -108,9 +131,12 @@ class Resolver:
         self._lookups[url] = _Lookup(list(dict.fromkeys(kept + found)), "", time.monotonic())
 
 
-def _ips_of(name: str) -> list[str]:
+def _ips_of(url: str) -> list[str]:
+    # A program that replaces `getaddrinfo` to override a name may need the port.
+    parts = urlsplit(url)
+    port = parts.port or (443 if parts.scheme == "https" else 80)
     ips = list[str]()
-    for *_, where in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM):
+    for *_, where in socket.getaddrinfo(parts.hostname, port, type=socket.SOCK_STREAM):
         if len(where) == 4 and where[3]:  # A link-local IPv6 address needs its interface.
             ips.append(f"{where[0]}%{where[3]}")
         else:
@@ -122,7 +148,9 @@ def _ips_of(name: str) -> list[str]:
 def _name_in(url: str) -> str:
     """Return the URL's host name, or "" if it is invalid or can stand for only one node."""
     try:
-        host = urlsplit(url).hostname or ""
+        parts = urlsplit(url)
+        _ = parts.port  # This raises if the port is invalid.
+        host = parts.hostname or ""
         host.encode("idna")
     except ValueError:
         return ""

@@ -188,7 +188,7 @@ class Streams:
             keepalives = [event for event in events if event.interval_s]
             if keepalives:
                 # A stream can last for days, in which its name may gain addresses.
-                self._transport.health.resolver.prepare(self._address)
+                self._transport.health.resolver.renew()
                 response.wait_patiently(self._silence_max_s(keepalives[-1].interval_s))
                 if self._should_leave(keepalives[-1].trouble):
                     return

@@ -1,6 +1,8 @@
 """A client leaves a node that is frozen, full or isolated, and goes back when it is well."""
 
+import asyncio
 import io
+import logging
 import signal
 import socket
 import subprocess
@@ -226,6 +228,42 @@ def test_each_change_of_a_node_is_logged_once_without_secrets(caplog):
         ("WARNING", f"{mock.url} is unhealthy: full"),
         ("INFO", f"{mock.url} is back"),
     ]
+
+
+def test_the_clients_of_a_process_log_each_outage_once(caplog):
+    """Otherwise a handler behind a `QueueHandler` would post its own clients' warnings for ever."""
+    with mock_node() as mock:
+        for status in (502, 502, 200, 502, 502):
+            mock.status = status
+            with suppress(NodeRefused):
+                serving(Client(mock.url))
+    assert caplog.text.count(f"{mock.url} has failed") == 2
+
+
+def test_a_log_handler_can_post_while_its_own_requests_change_a_node(monkeypatch):
+    sent = []
+
+    class Posting(logging.Handler):
+        def emit(self, line):
+            if first.url in line.getMessage():
+                for status in (200, 502):
+                    first.status = status
+                    sent.append(serving(Client(first.url, second.url)))
+
+    with mock_node(502) as first, mock_node() as second:
+        monkeypatch.setattr(logging.getLogger("dayfly.client"), "handlers", [Posting()])
+        assert serving(Client(first.url, second.url)) == second.url
+    assert sent == [first.url, second.url]
+
+
+def test_a_log_handler_that_raises_does_not_stop_a_failover(monkeypatch):
+    class InLoop(logging.Handler):
+        def emit(self, line):
+            asyncio.get_running_loop()
+
+    monkeypatch.setattr(logging.getLogger("dayfly.client"), "handlers", [InLoop()])
+    with mock_node() as mock:
+        assert serving(Client(str(free_port()), mock.url)) == mock.url
 
 
 def test_a_script_without_logging_prints_no_failure_but_still_an_outdated_answer():

@@ -4,11 +4,15 @@ import io
 import signal
 import socket
 import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from dayfly import Client, NodeUnreachable
-from node.client.resolver import Resolver
+from dayfly import BadOption, Client, NodeUnreachable
+from node.client.resolver import REFRESH_S, Resolver
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.node.client.mock_node import mock_node
@@ -91,6 +95,16 @@ def test_neither_localhost_nor_an_unused_name_is_expanded(dns, monkeypatch):
     assert client.transport.health.candidates(client.addresses) == client.addresses
 
 
+def test_a_lookup_gets_the_port_and_an_invalid_one_is_refused(dns, monkeypatch):
+    monkeypatch.setattr(socket, "getaddrinfo", Mock(wraps=socket.getaddrinfo))
+    for address in Client("all.test:81", "https://all.test").addresses:
+        Resolver().prepare(address)
+    socket.getaddrinfo.assert_any_call("all.test", 81, type=socket.SOCK_STREAM)
+    socket.getaddrinfo.assert_any_call("all.test", 443, type=socket.SOCK_STREAM)
+    with pytest.raises(BadOption):
+        Client("http://all.test:99999").show("/")
+
+
 def test_an_address_that_the_name_has_lost_is_dropped(dns):
     resolver = Resolver()
     addresses = Client("all.test").addresses
@@ -108,9 +122,67 @@ def test_an_old_lookup_is_renewed_and_keeps_the_order(dns, monkeypatch):
     addresses = Client("all.test").addresses
     for ips in (["127.0.0.3", "127.0.0.4"], ["127.0.0.5", "127.0.0.4", "127.0.0.3"]):
         dns["all.test"] = ips
+        resolver.renew()
         resolver.prepare(addresses[0])
     wait_until(lambda: len(resolver.expand(addresses)) == 3, "the new address is known")
     assert [each.ip for each in resolver.expand(addresses)] == ["127.0.0.3", "127.0.0.4", "127.0.0.5"]
+
+
+@pytest.fixture
+def moved(dns, monkeypatch):
+    """Provide a client whose name has just lost the address of `former`. DNS waits for `may_answer`."""
+    scene = SimpleNamespace(passed_s=0, may_answer=threading.Event())
+    clock = SimpleNamespace(
+        time_ns=lambda: time.time_ns() + int(scene.passed_s * 1e9),
+        monotonic=lambda: time.monotonic() + scene.passed_s,
+    )
+    resolve = socket.getaddrinfo
+
+    def getaddrinfo(host, *more, **options):
+        if host == "all.test":
+            scene.may_answer.wait()
+        return resolve(host, *more, **options)
+
+    monkeypatch.setattr("node.client.resolver.time", clock)
+    monkeypatch.setattr("node.client.resolver._WAIT_S", 3600)
+    dns["all.test"] = ["127.0.0.1", "127.0.0.3"]
+    with mock_node() as scene.former:
+        scene.client = Client(f"all.test:{scene.former.server_port}")
+        scene.client.show("/")
+        dns["all.test"] = ["127.0.0.4", "127.0.0.5"]
+        monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+        yield scene
+        scene.may_answer.set()
+
+
+def test_no_thread_of_an_idle_client_uses_an_address_that_its_name_has_lost(moved):
+    moved.passed_s = REFRESH_S
+    threading.Timer(0.1, moved.may_answer.set).start()
+    with ThreadPoolExecutor() as pool:
+        calls = [pool.submit(moved.client.show, "/") for _ in range(4)]
+    assert len(moved.former.requests) == 1
+    assert all("127.0.0.4" in str(call.exception()) for call in calls)
+
+
+def test_an_idle_client_looks_its_name_up_while_python_exits(moved, monkeypatch):
+    moved.passed_s = REFRESH_S
+    moved.may_answer.set()
+    monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError))
+    nodes = moved.client.transport.health.order(moved.client.addresses)
+    assert [each.ip for each in nodes] == ["127.0.0.4", "127.0.0.5"]
+
+
+def test_an_idle_client_goes_on_if_dns_is_silent(moved, monkeypatch):
+    monkeypatch.setattr("node.client.resolver._WAIT_S", 0.01)
+    moved.passed_s = REFRESH_S
+    assert moved.client.show("/") == {}
+
+
+def test_a_busy_client_does_not_wait_for_dns(moved):
+    for _ in range(3):
+        moved.passed_s += REFRESH_S / 3
+        assert moved.client.show("/") == {}
+    assert is_looking_up()
 
 
 def test_a_name_that_is_unknown_at_the_start_is_expanded_at_once(dns, monkeypatch, caplog):
