@@ -3,6 +3,7 @@
 import re
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 import msgspec
@@ -28,6 +29,7 @@ INPUT_OPTIONS: Final = (
 _AVI_UNKNOWN_FRAMES: Final = 2**30  # what ffmpeg declares when it writes into a pipe
 _TAIL_PACKETS: Final = 64  # more than any codec reorders
 _MOTION_FRAMES: Final = 15  # a frame rate is measured over this many, which evens out jitter
+_BURST_GAP_S: Final = 0.004  # less than the time between two frames at 240 a second
 
 
 class EncodeError(Exception):
@@ -195,7 +197,11 @@ def read_packets(output: bytes) -> Packets:
 
 def peak_rate(packets: Packets) -> float:
     """Return the highest number of frames a second among these packets, or 0 if they are too few."""
-    times_s = sorted({packet.time_s for packet in packets.timed})
+    stamps_s = sorted({packet.time_s for packet in packets.timed})
+    # A recorder that stamps frames as they arrive writes a burst after each stall. That is not motion.
+    times_s = stamps_s[:1] + [
+        later for earlier, later in pairwise(stamps_s) if later - earlier >= _BURST_GAP_S
+    ]
     spans = zip(times_s, times_s[_MOTION_FRAMES:], strict=False)
     return max((_MOTION_FRAMES / (last_s - first_s) for first_s, last_s in spans), default=0.0)
 

@@ -12,7 +12,15 @@ from hypothesis import strategies as st
 
 from node.apps.media import plan
 from node.apps.media.mp4_index import read_index
-from node.apps.media.probe import Packet, ProbedFile, describe, read_contents, read_packets
+from node.apps.media.probe import (
+    Packet,
+    Packets,
+    ProbedFile,
+    describe,
+    peak_rate,
+    read_contents,
+    read_packets,
+)
 
 UPRIGHT = {"side_data_list": [{"rotation": -90}]}
 
@@ -110,3 +118,11 @@ def test_both_versions_of_the_index(version: int, times: str) -> None:
 def test_a_damaged_index_raises_no_other_error(noise: bytes) -> None:
     with suppress(ValueError):
         assert read_index(b"\0\0\0\0sidx" + noise).bandwidth >= 0
+
+
+@pytest.mark.parametrize(("gap_s", "rate"), [(0.001, 10), (1 / 60, 60), (1 / 240, 240)])
+def test_motion_after_a_pause_raises_the_frame_rate_but_a_burst_after_a_stall_does_not(gap_s, rate):
+    times_s = [number / 10 for number in range(200)]
+    times_s[100:116] = [11.5 - left * gap_s for left in range(15, -1, -1)]
+    packets = Packets([Packet(time_s, 0.1, False) for time_s in times_s], 200)
+    assert peak_rate(packets) == pytest.approx(rate)
