@@ -65,7 +65,7 @@ def make_blueprint(node: Node, credentials: Credentials) -> Blueprint:
     routes = Blueprint("ntfy_account", __name__)
 
     @routes.get("/v1/health")
-    @needs(Need.ANY)
+    @needs(Need.PUBLIC)
     @operation(ResponseDoc(200, "The node runs.", {JSON: HealthView}), refusal=NtfyProblemView)
     async def health() -> Response:
         """Check that the node is running. This route is for clients of the notification service ntfy."""

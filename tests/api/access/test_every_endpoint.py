@@ -65,6 +65,7 @@ def record(id):
 
 ROWS = (
     *(Row("public", f"GET {path}") for path in ("/healthz", "/readyz", "/status", "/", "/static/main.js")),
+    Row("public", "GET /v1/health"),
     *(
         Row("public", f"GET {path}")
         for path in ("/static/vendor/shaka-player.js", "/testpage", "/play/out/a")
@@ -81,7 +82,7 @@ ROWS = (
     Row("admin", "PUT /v1/notify/new", 400, b"{}", (JSON,)),
     *(Row("admin", line, 404) for line in ("POST /v1/notify/new/test", "DELETE /v1/notify/new")),
     Row("everything", "GET /v1/warnings"),
-    *(Row("any", f"GET {path}") for path in ("/v1/node", "/v1/health", "/v1/account", "/in?up=1")),
+    *(Row("any", f"GET {path}") for path in ("/v1/node", "/v1/account", "/in?up=1")),
     *(Row("any", f"GET {path}") for path in ("/docs", "/openapi.json", "/v1/phone")),
     Row("any", "POST /v1/account/token"),
     *(Row("everything", f"GET {path}") for path in ("/metrics", "/v1/peers", "/v1/stats")),
