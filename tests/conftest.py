@@ -119,6 +119,16 @@ def _place(item: pytest.Item) -> int:
     return next(places, len(LONGEST_FIRST))
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    """Without `-m`, select the quick tests, and also the heavy ones if a path is given."""
+    if config.option.markexpr:
+        return
+    if config.args_source is pytest.Config.ArgsSource.ARGS:
+        config.option.markexpr = "not release"
+    else:
+        config.option.markexpr = "not heavy and not release"
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Leave out what cannot be imported with the packages of the quick tests, unless CI is to run it."""
     if IN_CI and not config.option.markexpr.startswith(("not heavy", "release")):

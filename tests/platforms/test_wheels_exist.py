@@ -1,4 +1,4 @@
-"""Nobody needs a compiler: the index has wheels of all dependencies for other machines."""
+"""The index has wheels of all dependencies for other machines."""
 
 import subprocess
 import sys
@@ -43,8 +43,12 @@ def resolve(uv: Path, machine: str, python: str, *arguments: str) -> set[str]:
 @pytest.mark.parametrize(
     "source", ["pyproject.toml --extra s3 --extra mqtt --extra notify", "requirements-s3.lock"]
 )
-def test_the_versions_that_pip_chooses_have_wheels(uv: Path, source: str, machine: str, python: str) -> None:
-    """pip takes the newest version even if only an older one has a wheel, so both answers must agree."""
+def test_the_newest_allowed_versions_have_wheels(uv: Path, source: str, machine: str, python: str) -> None:
+    """pip takes the newest version even if only an older one has a wheel, so both answers must agree.
+
+    uv also obeys our `constraint-dependencies`, which pip does not read. So for an Intel Mac, this says
+    nothing about a plain `pip install .`, which needs `--prefer-binary` there.
+    """
     wheels = resolve(uv, machine, python, *source.split(), "--only-binary", ":all:")
     assert any(pin.startswith("cryptography==") for pin in wheels)
     assert wheels == resolve(uv, machine, python, *source.split())

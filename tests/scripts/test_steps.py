@@ -81,5 +81,13 @@ def test_the_hosted_jobs_together_run_each_command_once(run):
     assert commands(*jobs) == commands(run("--all"), run("--tools"))
 
 
+@pytest.mark.parametrize("arguments", [["--all"], ["--all", "-k", "frozen"]])
+def test_a_long_run_gives_pytest_a_path_or_marks_because_it_would_leave_out_the_heavy_tests(run, arguments):
+    calls = [line.partition("-m pytest")[2] for line in commands(run(*arguments)) if "-m pytest" in line]
+    assert calls
+    for call in calls:
+        assert " tests" in call.partition("--ignore")[0] or "-m not release" in call
+
+
 def commands(*runs):
     return sorted(line for done in runs for line in done.stdout.splitlines() if "python -m" in line)
