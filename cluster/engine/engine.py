@@ -83,9 +83,11 @@ class Engine:
         self._candidates = self.membership.candidates
         self._candidates.remember(config.saved)
         self.members = MemberList(node_id)
-        self.hyparview = HyParView(self.membership, self.members, rng, config.mesh_max, config.mesh_back)
         self._peers = self.membership.peers.keys()  # a live view
         self.topology = Topology(node_id, self._peers)
+        self.hyparview = HyParView(
+            self.membership, self.members, self.topology, rng, config.mesh_max, config.mesh_back
+        )
         self._link_state = LinkState(self.topology, self.membership.peers, config.machine)
         self.roster = Roster(self.topology, self.membership.peers)
         self.roster.callers_awaited = config.had_callers

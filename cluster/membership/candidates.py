@@ -7,6 +7,9 @@ beacons can be forged, so they come last and are rate-limited (`beacon_hints.py`
 A `--join` value that has led to a member of the registry is *optional*: it is still dialled, but nothing
 waits for it or misses it, because the registry says who belongs to the cluster.
 
+An address is *hidden* if it has never given a link, and has failed several times while others reached its
+node. It keeps its long backoff while that node comes and goes, and is dialled once when our last link ends.
+
 An address with a dial in flight is never evicted, because the limits of `dial_limits.py` count it.
 """
 
@@ -19,7 +22,7 @@ from cachetools import LRUCache
 
 from cluster.address import has_ip
 from cluster.membership.beacon_hints import Hints
-from cluster.membership.dial_limits import Candidate, may_dial
+from cluster.membership.dial_limits import Candidate, has_member_slot, may_dial
 from cluster.pacing import backoff_s
 from cluster.protocol.engine_io import DialFailed, DialPeer, Effect, Now, ResolveName
 from cluster.protocol.messages import Member
@@ -31,6 +34,8 @@ BEACON_DIALS_PER_S = 5.0
 BACKOFF_S_MIN, BACKOFF_S_MAX = 0.5, 30.0
 # For a node that is reached through others. Most such nodes are behind NAT.
 RELAYED_BACKOFF_S_MAX = 600.0
+# With more hidden addresses than this, their pauses grow in proportion, so all together cost no more.
+HIDDEN_AT_FULL_RATE = 16
 # After so many failed dials of such a node, hearing its address again no longer cuts the pause short.
 HURRIED_TRIES_MAX = 6
 # For `--join` without any link. A dial takes 3 s, so a node links within 5 s of its network's return.
@@ -165,7 +170,11 @@ class Candidates:
 
     @property
     def deadline_s(self) -> float | None:
-        times = [self._due_s(c) for c in self._all() if not c.in_flight and self._is_unlinked(c)]
+        waiting = self._all()
+        if not has_member_slot([c for c in waiting if c.in_flight]):
+            # The others wait for the end of a dial, which is an input and needs no timer.
+            waiting = [c for c in waiting if c.beacon or c.join is not None]
+        times = [self._due_s(c) for c in waiting if not c.in_flight and self._is_unlinked(c)]
         times += [join.next_s for join in self._join.values()]
         return min(times, default=None)
 
@@ -183,6 +192,7 @@ class Candidates:
             if each.node_id == peer and each.join is None and (other == address or not each.in_flight):
                 del self._known[other]
         candidate.node_id, candidate.in_flight = peer, False
+        candidate.has_linked = True
         candidate.attempts, candidate.lost_s, candidate.error = 0, None, ""
         candidate.refused = candidate.port_closed = candidate.forgotten = False
         self._known[address] = candidate
@@ -196,7 +206,9 @@ class Candidates:
         # soon.
         unmet = {c.join for c in ours if c.join is not None} - self._met()
         for candidate in self._known.values():
-            if candidate.join in unmet and (candidate.node_id is None or not self._linked):
+            is_unmet = candidate.join in unmet and (candidate.node_id is None or not self._linked)
+            # Without a link, this node may have moved to the network of a hidden address.
+            if is_unmet or (candidate.is_hidden and not self._linked):
                 candidate.next_s = min(candidate.next_s, now.s + BACKOFF_S_MIN)
 
     def add_members(
@@ -215,8 +227,9 @@ class Candidates:
                 known.saved = False
                 if known.node_id not in self._linked:
                     known.node_id = member.node_id
-                hidden = known.attempts > HURRIED_TRIES_MAX and member.node_id in self._reached
-                known.next_s = min(known.next_s, next_s) if hurry and not hidden else known.next_s
+                is_relayed = known.attempts > HURRIED_TRIES_MAX and member.node_id in self._reached
+                if hurry and not (is_relayed or known.is_hidden):
+                    known.next_s = min(known.next_s, next_s)
             elif len(self._known) < CANDIDATES_MAX and has_ip(member.address):
                 candidate = self._promote(member.address)
                 candidate.node_id, candidate.next_s, candidate.lost_s = member.node_id, next_s, now.s
@@ -226,6 +239,8 @@ class Candidates:
         before, self._reached, self._departed = self._reached, frozenset(reached), departed
         self._hints.reached({*before, *reached, *self._linked})
         for candidate in self._known.values():
+            if candidate.is_hidden:
+                continue
             if candidate.node_id not in reached:  # a direct link may be the only way now
                 candidate.next_s = min(candidate.next_s, now.s + BACKOFF_S_MAX)
             elif candidate.node_id not in before and candidate.attempts and not candidate.refused:
@@ -308,9 +323,15 @@ class Candidates:
         if event.node_id is not None:
             candidate.node_id = event.node_id
         spare = candidate.node_id is None and candidate.join in self._met()
-        hidden = candidate.node_id in self._reached and not event.refused
-        most_s = RELAYED_BACKOFF_S_MAX if hidden else BACKOFF_S_MAX
+        is_relayed = candidate.node_id in self._reached and not event.refused
+        if event.refused:  # A node has answered, so nothing blocks the way.
+            candidate.futile_dials = 0
+        elif is_relayed:
+            candidate.futile_dials += 1
+        most_s = RELAYED_BACKOFF_S_MAX if is_relayed or candidate.is_hidden else BACKOFF_S_MAX
         pause_s = self._backoff_s(inf if spare else candidate.attempts, most_s)
+        if candidate.is_hidden:
+            pause_s *= max(1.0, sum(c.is_hidden for c in self._known.values()) / HIDDEN_AT_FULL_RATE)
         if candidate.join is not None:
             pause_s = self._join_pause_s(pause_s, failed=not event.refused)
         candidate.next_s = now.s + pause_s
@@ -365,6 +386,8 @@ class Candidates:
         due = [c for c in everybody if not c.in_flight and c.next_s <= now.s and self._is_unlinked(c)]
         # Addresses from beacons come last, because they may be false.
         due.sort(key=lambda c: (c.beacon, c.saved, self._hints.rank(c) if c.beacon else (c.next_s, 0, 0.0)))
+        # A hundred hidden addresses take a minute, for which a second server must not wait.
+        due.sort(key=lambda c: c.beacon or c.is_hidden)
         effects: list[Effect] = []
         for candidate in due if choose is None else choose(due):
             held = not may_dial(candidate, in_flight)

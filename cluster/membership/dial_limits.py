@@ -19,6 +19,9 @@ SAVED_DIALS_MAX = 4
 # Forged beacons that name one silent host leave half of the slots free.
 HINT_DIALS_PER_HOST_MAX = 4
 
+# See `Candidate.is_hidden`.
+HIDDEN_AFTER_DIALS = 3
+
 
 @dataclass(slots=True)
 class Candidate:
@@ -29,6 +32,8 @@ class Candidate:
     beacon: bool = False  # whether we know it only from beacons
     heard: int = 1  # how many beacons named it
     attempts: int = 0  # failed dials since the last success
+    has_linked: bool = False  # whether it has ever been the address of a peer
+    futile_dials: int = 0  # failed dials while its node was reached through others
     next_s: float = 0.0  # when to dial next
     lost_s: float | None = None  # since when the link to this node is missing
     in_flight: bool = False  # being dialled
@@ -36,6 +41,11 @@ class Candidate:
     port_closed: bool = False  # whether the last dial got ECONNREFUSED
     forgotten: bool = False  # whether to drop it when the dial in flight fails
     error: str = ""  # why the last attempt failed or the last link ended
+
+    @property
+    def is_hidden(self) -> bool:
+        """Whether NAT or a firewall seems to block this address, whether or not its node runs."""
+        return self.futile_dials >= HIDDEN_AFTER_DIALS and not self.has_linked and self.join is None
 
     @property
     def host(self) -> str:
@@ -52,7 +62,8 @@ def may_dial(candidate: Candidate, in_flight: Collection[Candidate]) -> bool:
         return sum(c.beacon and c.host == candidate.host for c in in_flight) < HINT_DIALS_PER_HOST_MAX
     if candidate.saved and sum(c.saved for c in in_flight) >= SAVED_DIALS_MAX:
         return False
-    return (
-        candidate.join is not None
-        or sum(c.join is None and not c.beacon for c in in_flight) < MEMBER_DIALS_MAX
-    )
+    return candidate.join is not None or has_member_slot(in_flight)
+
+
+def has_member_slot(in_flight: Collection[Candidate]) -> bool:
+    return sum(c.join is None and not c.beacon for c in in_flight) < MEMBER_DIALS_MAX

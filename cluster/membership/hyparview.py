@@ -10,6 +10,10 @@ is not on the member list.
 
 The full mesh returns only below `mesh_back`, so both tiers can coexist for a while. That works: mesh nodes
 accept every link, and the others answer every message.
+
+Partial views need nodes that can dial each other. In a star, such as sites behind NAT around a server, they
+would only close the links that the sites depend on. So where most nodes are *spokes*, which have few links
+although they try to link with everybody, only the others count towards `mesh_max`.
 """
 
 import math
@@ -22,6 +26,7 @@ from cluster.address import may_tell
 from cluster.membership.dial_limits import Candidate
 from cluster.membership.member_list import MemberList
 from cluster.membership.peers import Membership, Peer
+from cluster.membership.topology import Topology
 from cluster.protocol.engine_io import (
     BeaconReceived,
     CloseLink,
@@ -32,11 +37,23 @@ from cluster.protocol.engine_io import (
     Send,
     earliest,
 )
-from cluster.protocol.messages import PATH_BYTES_MAX, ForwardJoin, Hello, Member, Peers, Shuffle, Shuffled
+from cluster.protocol.messages import (
+    LINKS_FEATURE,
+    PATH_BYTES_MAX,
+    ForwardJoin,
+    Hello,
+    Member,
+    Peers,
+    Shuffle,
+    Shuffled,
+)
 
 # Above 150 nodes the active view is ln N + 1. That keeps 1,000 nodes connected when a third die at once
 # (simulated).
 ACTIVE_MIN = 6
+
+# A spoke has fewer links than partial views would give it.
+SPOKE_LINKS_MAX = ACTIVE_MIN - 1
 
 # Links accepted beyond `active_max`. Without it, a node that lacks one could be refused by all.
 ACTIVE_SLACK = 2
@@ -79,20 +96,30 @@ SIZE_HINT_S = 60.0
 class HyParView:
     """Decides which nodes to link with.
 
-    `partial` is whether partial views are in use, and `size` the estimated size of the cluster.
+    `partial` is whether partial views are in use, and `size` the estimated size of the cluster, without the
+    spokes of a star.
     """
 
     def __init__(
-        self, membership: Membership, members: MemberList, rng: Random, mesh_max: int, mesh_back: int
+        self,
+        membership: Membership,
+        members: MemberList,
+        topology: Topology,
+        rng: Random,
+        mesh_max: int,
+        mesh_back: int,
     ) -> None:
         self._membership = membership
         self._candidates = membership.candidates
         self._peers = membership.peers
         self._members = members
+        self._topology = topology
         self._node_id = membership.node_id
         self._rng = rng
         self._mesh_max = mesh_max
         self._mesh_back = mesh_back
+        # However low `mesh_back` is, a full mesh of that size has no spokes.
+        self._spoke_links_max = min(SPOKE_LINKS_MAX, mesh_back - 2)
         self._poll_s: float | None = None
         self._shuffle_s = 0.0
         self._remind_s = 0.0
@@ -135,7 +162,7 @@ class HyParView:
         """The value for `Hello.size`."""
         # First-hand knowledge only, or a wrong number could circulate for ever. With partial views, never so
         # few that a newcomer would start a full mesh.
-        known = self._members.size(self._peers)
+        known = self._counted()
         return max(known, self._mesh_max + 1) if self.partial and known >= self._mesh_back else known
 
     def refusal(self, hello: Hello) -> tuple[str, str] | None:
@@ -196,17 +223,36 @@ class HyParView:
     def resize(self, now: Now) -> None:
         """Estimate the size again, and switch the tier if needed."""
         hints = (p.hello.size for p in self._peers.values() if now.s < p.up_s + SIZE_HINT_S)
-        self.size = max([self._members.size(self._peers), *(s for s in hints if s >= self._mesh_back)])
+        self.size = max([self._counted(), *(s for s in hints if s >= self._mesh_back)])
         if not self.partial and self.size > self._mesh_max:
             self.partial = True
             self._shuffle_s = now.s + SHUFFLE_S * self._rng.uniform(0.5, 1.5)
         elif self.partial and self.size < self._mesh_back:
             self.partial = False
             self._candidates.add_members([Member(v.node_id, v.address) for v in self._members.living()], now)
-        if self.partial or self.publishes or len(self._members):
+        # Spokes can gain links while ours stay the same, so the hub of a large star polls too.
+        if self.partial or self.publishes or len(self._members) or len(self._peers) + 1 >= self._mesh_back:
             self._poll_s = now.s if self._poll_s is None else self._poll_s
         else:
             self._poll_s = None
+
+    def _counted(self) -> int:
+        """Return how many of the linked and listed nodes count towards `mesh_max`, this one included."""
+        known = self._members.size(self._peers)
+        if self.partial or known < self._mesh_back:
+            return known
+        others = {*self._peers, *(view.node_id for view in self._members.living())} - {self._node_id}
+        spokes = sum(map(self._is_spoke, others))
+        # The newest nodes of a growing mesh have few links too, but they are a minority.
+        return known - spokes if 2 * spokes > known else known
+
+    def _is_spoke(self, node: bytes) -> bool:
+        if entry := self._topology.entries.get(node):
+            return entry.relays and len(self._topology.neighbours(node)) <= self._spoke_links_max
+        peer = self._peers.get(node)
+        if peer is None or LINKS_FEATURE not in peer.hello.features:
+            return False
+        return peer.hello.links + 1 <= self._spoke_links_max  # Its `Hello` does not count this link.
 
     # --- random walks -----------------------------------------------------------------------------------
 

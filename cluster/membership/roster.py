@@ -12,11 +12,12 @@ from cluster.address import is_loopback
 from cluster.membership.candidates import MEMBER_FORGET_S
 from cluster.membership.link_state import profile_of
 from cluster.membership.peers import Peer
-from cluster.membership.topology import Topology
+from cluster.membership.topology import ENTRIES_MAX, Topology
 from cluster.protocol.codec import split_node_ids
 from cluster.protocol.messages import LOOPBACK_FEATURE, Profile
 
-DEPARTED_MAX = 64
+# A node that is cut off loses the whole graph at once, and would no longer dial a peer that it dropped here.
+DEPARTED_MAX = ENTRIES_MAX
 
 # A machine that lost power can be back before its old link has timed out.
 OVERLAP_S = 15.0
@@ -40,6 +41,7 @@ class KnownNode:
     left_s: float = 0.0
     stopped: bool = False
     reason: str = ""  # why its last link ended
+    behind: bytes = b""  # if it has left and was never a peer: the former peer on its path that left with it
 
     @property
     def marks(self) -> set[str]:
@@ -53,6 +55,7 @@ class Roster:
         self._drops: deque[tuple[float, bytes]] = deque(maxlen=DROPS_MAX)
         self.callers_awaited = False  # from the last run; until the first link, or for `MEMBER_FORGET_S`
         self._start_s: float | None = None
+        self._parents: Mapping[bytes, bytes] = {}  # `Topology.reached` at the last update
         self.present: dict[bytes, KnownNode] = {}
         self.departed: dict[bytes, KnownNode] = {}  # the earliest departure first
 
@@ -87,9 +90,12 @@ class Roster:
     def update(self, now_s: float) -> Collection[bytes]:
         """Follow the graph. Return the nodes that are no longer worth dialling."""
         topology = self._topology
-        for node in [i for i in self.present if i not in topology.reached]:
+        left = {i: known for i, known in self.present.items() if i not in topology.reached}
+        for node, known in left.items():
             self.departed[node] = self.present.pop(node)
-            self.departed[node].left_s = now_s
+            known.left_s = now_s
+            known.behind = b"" if known.address else self._lost_relay(node, left)
+        self._parents = topology.reached
         for node, parent in topology.reached.items():
             self._meet(node, parent, now_s)
         return self._drop_departed(now_s) if self.departed else ()
@@ -104,11 +110,20 @@ class Roster:
     def clear(self) -> None:
         self.present, self.departed = {}, {}
 
+    def _lost_relay(self, node: bytes, left: Mapping[bytes, KnownNode]) -> bytes:
+        """Return the last former peer on the path to `node`, if the path from there on has `left`."""
+        while node in left:
+            if left[node].address:
+                return node
+            node = self._parents[node]
+        return b""
+
     def _meet(self, node: bytes, parent: bytes, now_s: float) -> None:
         peer = self._peers.get(node)
         profile = self._topology.profile(node) or (profile_of(peer.hello) if peer else Profile(node))
         known = self.present.get(node) or self.departed.pop(node, None) or KnownNode(profile, now_s)
         self.present[node] = known
+        known.behind = b""
         known.profile = profile if profile.name else known.profile
         known.via = "" if peer else self.present[parent].profile.name  # parents come first in `reached`
         if peer:
@@ -119,16 +134,18 @@ class Roster:
         stopped = {node for entry in entries for node in split_node_ids(entry.stopped)}
         forgotten = {node for entry in entries for node in split_node_ids(entry.forgotten)}
         dropped = list(self.departed)[:-DEPARTED_MAX]
+        by_arrival = sorted(self.present.values(), key=lambda known: known.arrived_s)
+        arrivals_s = {mark: known.arrived_s for known in by_arrival for mark in known.marks}
         for node, known in self.departed.items():
             known.stopped |= node in stopped
-            if node in forgotten or self._restarted(known):
+            if node in forgotten or _has_restarted(known, arrivals_s):
                 dropped.append(node)
         for node in dropped:
             self.departed.pop(node, None)
         return dropped
 
-    def _restarted(self, old: KnownNode) -> bool:
-        return any(
-            new.arrived_s > max(old.arrived_s, old.left_s - OVERLAP_S) and not old.marks.isdisjoint(new.marks)
-            for new in self.present.values()
-        )
+
+def _has_restarted(old: KnownNode, arrivals_s: Mapping[str, float]) -> bool:
+    """Whether a newer node has a mark of `old`. `arrivals_s` has the latest arrival with each mark."""
+    after_s = max(old.arrived_s, old.left_s - OVERLAP_S)
+    return any(mark in arrivals_s and arrivals_s[mark] > after_s for mark in old.marks)

@@ -21,6 +21,7 @@ from cluster.membership.hyparview import (
 )
 from cluster.membership.member_list import MemberList
 from cluster.membership.peers import Membership
+from cluster.membership.topology import Topology
 from cluster.protocol.engine_io import CloseLink, DialPeer, Effect, LinkUp, Now, Send
 from cluster.protocol.messages import ForwardJoin, Hello, Member, Peers, Shuffle, Shuffled, WireRecord
 from cluster.protocol.replica import Admitted
@@ -50,7 +51,8 @@ class LocalNode:
         rng = Random(1)
         self.membership = Membership(ME, join, rng)
         self.members = MemberList(ME)
-        self.hyparview = HyParView(self.membership, self.members, rng, MESH_MAX, MESH_BACK)
+        topology = Topology(ME, self.membership.peers.keys())
+        self.hyparview = HyParView(self.membership, self.members, topology, rng, MESH_MAX, MESH_BACK)
 
     def add_facts(self, *numbers: int) -> None:
         for number in numbers:

@@ -1,0 +1,85 @@
+"""Stars above `mesh_max`, which is set low here, and what their sites dial."""
+
+import pytest
+
+from cluster.membership import candidates
+from cluster.membership.candidates import RELAYED_BACKOFF_S_MAX
+from cluster.protocol.engine_io import DialFailed
+from tests.sim.star import Star
+
+MESH = (8, 6)
+
+
+@pytest.mark.parametrize(("sites", "servers", "nodes_each"), [(9, 1, 1), (8, 2, 1), (4, 2, 2)])
+def test_a_star_keeps_its_links_also_after_a_restart_of_its_server(sites, servers, nodes_each):
+    star = Star(sites, servers, nodes_each, MESH)
+    for _ in range(2):
+        star.world.run(10)
+        ended = star.ended
+        star.world.run(5)
+        assert star.receipt(star.sites[0]) == (10, 10)
+        assert star.ended == ended
+        assert not any(host.engine.members for host in star.world.living())
+        star.restart_server()
+
+
+def test_a_star_whose_sites_come_to_reach_each_other_takes_partial_views():
+    star = Star(9, mesh=MESH)
+    star.world.run(5)
+    star.world.walls.clear()
+    assert star.world.run_until(lambda: all(h.engine.hyparview.partial for h in star.world.living()), 30, 1)
+
+
+def test_the_linked_sites_go_on_when_the_server_takes_no_more(monkeypatch):
+    monkeypatch.setattr("cluster.membership.peers.LINKS_MAX", 9)
+    star = Star(10, mesh=MESH)
+    star.world.run(10)
+    assert sum(site.engine.isolated for site in star.sites) == 1
+    assert star.receipt(star.servers[0]) == (10, 10)
+
+
+def settled(sites, servers=1):
+    """Return a star whose first site will not dial the others for minutes."""
+    star = Star(sites, servers)
+    star.world.run(30)
+    known = star.sites[0].engine.membership.candidates
+    for other in star.sites[1:]:
+        while known.failed_dials(other.address) < 12:
+            star.sites[0].feed(DialFailed(other.address, "no answer"))
+    star.world.run(5)
+    return star, star.sites[0]
+
+
+def test_a_site_does_not_dial_another_because_that_goes_or_comes():
+    star, site = settled(2)
+    dials = site.dials
+    star.sites[1].crash(power=True)
+    star.world.run(60)
+    star.start(star.sites[1].address)
+    star.world.run(60)
+    assert site.dials == dials
+
+
+def test_a_site_dials_each_other_once_when_its_last_link_ends():
+    star, site = settled(3)
+    failed_dials = site.engine.membership.candidates.failed_dials
+    before = [failed_dials(other.address) for other in star.sites[1:]]
+    star.restart_server()
+    star.world.run(60)
+    assert [failed_dials(other.address) - 1 for other in star.sites[1:]] == before
+
+
+def test_sites_that_can_reach_each_other_again_link():
+    star, site = settled(2)
+    star.world.walls.clear()
+    star.sites[1].engine.membership.candidates.mark_own(site.address, site.now())  # It never dials.
+    assert star.world.run_until(lambda: len(site.links) == 2, RELAYED_BACKOFF_S_MAX, 1)
+
+
+def test_more_hidden_addresses_get_longer_pauses(monkeypatch):
+    monkeypatch.setattr(candidates, "HIDDEN_AT_FULL_RATE", 1)
+    monkeypatch.setattr(candidates, "RELAYED_BACKOFF_S_MAX", 30.0)
+    star, site = settled(5)
+    dials = site.dials
+    star.world.run(50)
+    assert site.dials == dials
