@@ -10,6 +10,7 @@ A record has a receipt only if a node has confirmed it, and no node has refused 
 may accept a record only because it has not yet heard of the text that conflicts with it.
 """
 
+import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
@@ -26,6 +27,11 @@ from node.http_client.media_types import NDJSON
 from node.schema.results import Receipt
 
 BATCH_RECORDS_MAX = 1000
+
+# A node cuts off a client that needs over 10 s for 64 KiB, and 1,000 receipts have four times as much. So the
+# first batch is this small, and a later one has as many records as the link carries receipts in `ANSWER_S`.
+BATCH_RECORDS_MIN = 100
+ANSWER_S = 4.0
 
 # This takes half a minute at 64 kbit/s, and stays below the 1 MiB that nginx accepts by default.
 BATCH_BYTES_MAX = 256 * 1024
@@ -96,6 +102,7 @@ class RecordBatches:
         self._ttl = ttl
         self._waiting = waiting
         self._start = 0  # the index of the next batch's first text
+        self._link_records = BATCH_RECORDS_MIN
         self._refusals: dict[int, NodeRefused] = {}  # the lines with 4xx of the current batch, by index
 
     @property
@@ -127,7 +134,7 @@ class RecordBatches:
         self._start += len(lines)
 
     def _next_lines(self) -> list[bytes]:
-        window = slice(self._start, self._start + BATCH_RECORDS_MAX)
+        window = slice(self._start, self._start + min(self._link_records, BATCH_RECORDS_MAX))
         encode = msgspec.json.Encoder().encode
         lines: list[bytes] = []
         size = 0
@@ -141,9 +148,14 @@ class RecordBatches:
 
     def _take_answer(self, count: int, response: NodeResponse) -> None:
         """Note the receipts and the refusals of a node's answer. Raise if the node has failed."""
+        began_s = time.monotonic()
+        lines = _decode_lines(response, count)
+        took_s = max(time.monotonic() - began_s, 0.001)
+        if count >= BATCH_RECORDS_MIN:  # A shorter answer comes in a few packets, and shows nothing.
+            self._link_records = max(int(count * ANSWER_S / took_s), BATCH_RECORDS_MIN)
         warning = response.post_warning
         failures: list[NodeRefused] = []
-        for index, line in enumerate(_decode_lines(response, count), self._start):
+        for index, line in enumerate(lines, self._start):
             if index in self._refusals:
                 continue
             if isinstance(line, _Refusal):

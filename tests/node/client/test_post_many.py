@@ -75,7 +75,9 @@ def test_wrong_arguments_are_refused_before_anything_is_sent():
         assert mock.requests == []
 
 
-def test_a_batch_is_bounded_by_records_and_by_encoded_bytes():
+@pytest.mark.parametrize(("answer_s", "first"), [(3600, [100, 1000]), (0, [100] * 11)], ids=["fast", "thin"])
+def test_a_batch_is_bounded_by_records_encoded_bytes_and_the_link(answer_s, first, monkeypatch):
+    monkeypatch.setattr("node.client.record_batches.ANSWER_S", answer_s)
     counts = []
 
     def answer(body):
@@ -84,8 +86,8 @@ def test_a_batch_is_bounded_by_records_and_by_encoded_bytes():
 
     with mock_node() as mock:
         mock.answer = answer
-        Client(mock.url).post_many(["a"] * 1001 + ["a" * 300_000] + ["\0" * 20_000] * 3)
-    assert counts == [1000, 1, 1, 2, 1]
+        Client(mock.url).post_many(["a"] * 1101 + ["a" * 300_000] + ["\0" * 20_000] * 3)
+    assert counts == [*first, 1, 1, 2, 1]
 
 
 @pytest.mark.usefixtures("batches_of_three")
