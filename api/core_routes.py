@@ -32,6 +32,9 @@ LISTING_PIECE_RECORDS = 200
 # A client that does not read pins two pieces. With 64 KiB, a list of 1 KB records takes 50 % more CPU.
 LISTING_PIECE_BYTES = 128 * 1024
 
+# Small pieces are sent together, because each send costs about as much as encoding 200 short records.
+LISTING_SEND_BYTES = 96 * 1024
+
 _OK = Reply(200, {"content-type": LEGACY_JSON}, msgspec.json.encode(OriginalAnswer(True, "ok")))
 _EXISTS = Reply(200, {"content-type": LEGACY_JSON}, msgspec.json.encode(OriginalAnswer(True, "Data exists")))
 # The legacy server is written in Go, whose JSON encoder escapes these.
@@ -158,6 +161,7 @@ def _as_posted(sent: OriginalRecord) -> PostedRecord:
 async def _listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> AsyncGenerator[bytes]:
     opening = b'{"data_list":['
     before, after, separator = None, b"", b""
+    unsent = b""
     while after != before:
         before = after
         # One client after the other, so that other tasks can run in between.
@@ -167,9 +171,12 @@ async def _listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> AsyncGener
             yield opening
             opening = b""
         if piece:
-            yield separator + piece
+            unsent += separator + piece
             separator = b","
-    yield b"]}"
+        if len(unsent) >= LISTING_SEND_BYTES:
+            yield unsent
+            unsent = b""
+    yield unsent + b"]}"
 
 
 def encode_piece(node: Core, after: bytes, allowed: Prefixes = ALL) -> tuple[bytes, bytes]:

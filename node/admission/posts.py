@@ -66,4 +66,4 @@ def is_reserved(record: Record) -> bool:
 
 def is_hidden(record: Record) -> bool:
     """Return whether listings omit the record: it is a tombstone or reserved."""
-    return not record.raw or is_reserved(record)
+    return not record.raw or record.id.startswith(RESERVED_PREFIXES)
