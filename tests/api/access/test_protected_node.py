@@ -39,7 +39,7 @@ READS = ["/v1/records", "/v1/records/x", "/listAllRecentData", "/v1/node", "/v1/
 SEED = json.dumps({"id": "seed", "raw": "r", "signature": sign("r")})
 WRITES = [
     ("POST", "/v1/records", "fast"),
-    ("POST", "/v1/records", "x" * 40_000),  # too large for the fast path, the short cut for small posts
+    ("POST", "/v1/records", "x" * 70_000),  # too large for the fast path, the short cut for small posts
     ("POST", "/postNewData", SEED),
     ("PUT", "/v1/records/put", "put"),
 ]
