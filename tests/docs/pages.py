@@ -87,7 +87,7 @@ class Machine:
         return running("bash", "-c", f"cd; . ~/.variables\n{lines}", **self.environment)
 
     def start(self):
-        """Start the node that `init` or `join` has set up, and wait until it is ready."""
+        """Start the node that `dayfly.toml` describes, and wait until it is ready."""
         need("curl")
         self.node.enter_context(
             running(*COMMAND, "up", "--multicast", "off", port=self.port, **self.environment)
@@ -120,6 +120,21 @@ def closed_cluster(folder, *names):
             first = "dayfly init" if machine is machines[0] else machines[0].type("dayfly invite").strip()
             machine.type(f"{first} {machine.options} --down-after 30s")
             machine.start()
+        yield machines
+
+
+@contextmanager
+def open_cluster(folder, *names):
+    """Provide a running machine for each name, without a key or tokens, as in the README."""
+    machines = [Machine(folder / name) for name in names]
+    with ExitStack() as stack:
+        for machine in machines:
+            stack.callback(machine.kill)
+            (machine.home / ".config/dayfly").mkdir(parents=True)
+            settings = f'http = "127.0.0.1:{machine.port}"\npeer = "{machine.peer}"\n'
+            if machine is not machines[0]:
+                settings += f'join = "{machines[0].peer}"'
+            machine.restart_with(settings)
         yield machines
 
 

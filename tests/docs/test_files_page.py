@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.docs.pages import closed_cluster, following
+from tests.docs.pages import closed_cluster, following, open_cluster
 from tests.processes import wait_until
 from tests.programs import hook
 
@@ -15,8 +15,7 @@ PROJECT = {"src/a.py": "print(1)\n", "README": "hello\n", "x.tmp": "x", ".git/HE
 
 def test_files(tmp_path):
     """No service is installed: `service install` only prints what it would write."""
-    with hook() as (url, requests), closed_cluster(tmp_path, "nas", "desk") as (nas, desk):
-        nas.restart_with('public_url = "https://nas.example"')  # `dayfly phone` refuses loopback
+    with hook() as (url, requests), open_cluster(tmp_path, "nas", "desk") as (nas, desk):
         (nas.home / "report.pdf").write_text("the report")
         for path, text in PROJECT.items():
             (nas.home / "project" / path).parent.mkdir(parents=True, exist_ok=True)
@@ -35,7 +34,9 @@ def test_files(tmp_path):
 
             with nas.in_background(page.take("dayfly inbox")):
                 wait_until((nas.home / "Inbox/report.pdf").exists, "the inbox has saved the file")
-            assert "photos/" in page.run("dayfly phone")
+            with closed_cluster(tmp_path, "pi") as (pi,):
+                pi.restart_with('public_url = "https://pi.example"')  # `dayfly phone` refuses loopback
+                assert "photos/" in pi.type(page.take("dayfly phone"))
             assert json.loads(page.run("-T report.pdf"))["id"] == "reports/report.pdf"
 
             nas.kill()

@@ -1,4 +1,4 @@
-"""The examples of the task pages work from the top, in their order, on nodes that `dayfly init` has closed.
+"""The examples of the task pages work from the top, in their order, on open or closed nodes as each says.
 
 Checks, values, files, security, the installation and the first cluster have files of their own.
 """
@@ -11,9 +11,10 @@ from contextlib import chdir
 
 import pytest
 
+from dayfly import Client
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND
-from tests.docs.pages import Machine, closed_cluster, following
+from tests.docs.pages import Machine, Page, closed_cluster, following, open_cluster
 from tests.doctor import PATIENT_DOCTOR
 from tests.foreign import need
 from tests.processes import ROOT, cluster, free_port, wait_until
@@ -25,6 +26,12 @@ pytestmark = pytest.mark.heavy
 @pytest.fixture
 def nas(tmp_path):
     with closed_cluster(tmp_path, "nas") as (machine,):
+        yield machine
+
+
+@pytest.fixture
+def open_nas(tmp_path):
+    with open_cluster(tmp_path, "nas") as (machine,):
         yield machine
 
 
@@ -110,27 +117,39 @@ def test_broadcast(tmp_path):
             script = text.partition("```js\n")[2].partition("```")[0]
             (reader.home / "post.mjs").write_text(script.replace(":8080", f":{first.port}"))
             assert f"```text\n{reader.type('node post.mjs')}```" in text
+            page.take("./scripts/launch")
             status, *headers, _, body = page.run("wrong").splitlines()
             (warning,) = [header for header in headers if header.startswith("warning:")]
             assert body == '{"result":false,"msg":"Invalid data"}'
             assert f"\n{status}\n{warning}\n\n{body}\n" in text
             assert page.take("dayfly up") == "dayfly up --lan\n"
+            reader.type(page.take("service install").strip() + " --print")
+            assert "\nlan = true" in reader.type("dayfly up --print-config")
 
 
-def test_records(nas):
+def test_accounts(nas):
+    need("jq")
+    (nas.home / "film.mp4").write_text("a film")
+    page = Page((ROOT / "docs/reference/legacy.md").read_text().partition("### Accounts")[2], nas)
+    page.take("dayfly init")
+    nas.type(page.take("ADMIN_TOKEN").replace(":8080", f":{nas.port}"))
+    assert nas.type(f'curl -H "X-Session-Id: $ID" {nas.url}/videos/film') == "a film"
+
+
+def test_records(open_nas):
     need("jq")
     places = {
         "nas.local:8080": f"127.0.0.1:{free_port()}",
         "pi.local": "127.0.0.1",
         "dayfly watch": "dayfly watch --since all",
     }
-    with following("docs/records.md", nas, places) as page:
+    with following("docs/records.md", open_nas, places) as page:
         assert page.run("dayfly get").endswith("version 1042 is live")
         assert page.run("jq -r") == "the door is open\n"
-        with nas.in_background(page.take("--prefix alerts/")) as watch:
+        with open_nas.in_background(page.take("--prefix alerts/")) as watch:
             watch.wait_for("the door is open")
-        log = nas.home / "deploys.log"
-        with nas.in_background(page.take("deploys.log")):
+        log = open_nas.home / "deploys.log"
+        with open_nas.in_background(page.take("deploys.log")):
             wait_until(
                 lambda: log.exists() and log.read_text() == "deploys/1042: version 1042 is live\n",
                 "it has run",
@@ -186,16 +205,16 @@ def test_client(nas):
         assert page.run("AsyncClient") == "hello\n"
 
 
-def test_videos(nas):
+def test_videos(open_nas):
     """`ffprobe` reads the playlist in place of `ffplay`, which needs a screen."""
     need("ffmpeg", "ffprobe")
-    nas.type("ffmpeg -f lavfi -i testsrc=duration=1:size=160x120:rate=5 -pix_fmt yuv420p holiday.mp4")
-    with following("docs/videos.md", nas, {"ffplay": "ffprobe -show_streams"}) as page:
+    open_nas.type("ffmpeg -f lavfi -i testsrc=duration=1:size=160x120:rate=5 -pix_fmt yuv420p holiday.mp4")
+    with following("docs/videos.md", open_nas, {"ffplay": "ffprobe -show_streams"}) as page:
         assert json.loads(page.run("dayfly jobs"))["state"] == "ready"
         *upload, ask, play = page.take("ffprobe").splitlines()
-        nas.type("\n".join(upload))
-        wait_until(lambda: json.loads(nas.type(ask))["state"] == "ready", "the video is encoded")
-        assert "codec_name=h264" in nas.type(play)
+        open_nas.type("\n".join(upload))
+        wait_until(lambda: json.loads(open_nas.type(ask))["state"] == "ready", "the video is encoded")
+        assert "codec_name=h264" in open_nas.type(play)
 
 
 def test_observability(nas):
@@ -241,13 +260,13 @@ def test_integrations(tmp_path):
     need("redis-cli", "mosquitto", "mosquitto_pub")
     redis, broker = free_port(), free_port()
     with (
-        closed_cluster(tmp_path, "nas") as (nas,),
+        open_cluster(tmp_path, "nas") as (nas,),
         hook() as (url, requests),
         running("mosquitto", "-p", broker, port=broker),
     ):
         nas.restart_with(f"redis = {redis}")
         nas.add_program("pipx", "true")
-        client = nas.client()
+        client = Client(nas.url)
         client.post("fire", id="alerts/1")
         places = {
             "--post https://example.org/hook": f"--since all --post {url}",
@@ -259,11 +278,12 @@ def test_integrations(tmp_path):
             with nas.in_background(page.take("hook.json")):
                 wait_until(lambda: bool(requests), "the webhook has the record")
             page.run("dayfly expect")
-            for recipe in ("curl", "wget", "runitor"):
+            nas.add_program("backup", "true")
+            assert page.run("curl").strip() == "OK"
+            for recipe in ("wget", "runitor"):
                 page.take(recipe)
 
-            export, subscribe, publish = page.take("REDISCLI_AUTH").splitlines()
-            nas.type(export)
+            subscribe, publish = page.take("redis-cli").splitlines()
             with nas.in_background(subscribe) as subscriber:
                 subscriber.wait_for("chat/lobby")
                 nas.type(publish)

@@ -2,15 +2,16 @@
 
 import pytest
 
-from tests.docs.pages import closed_cluster, following
+from dayfly import Client
+from tests.docs.pages import following, open_cluster
 from tests.processes import wait_until
 
 pytestmark = pytest.mark.heavy
 
 
 def test_the_page(tmp_path):
-    with closed_cluster(tmp_path, "nas") as (nas,), following("docs/values.md", nas) as page:
-        client = nas.client()
+    with open_cluster(tmp_path, "nas") as (nas,), following("docs/values.md", nas) as page:
+        client = Client(nas.url)
 
         def told():
             return [record.raw for record in client.list(prefix="alerts/")]
