@@ -8,17 +8,18 @@ from tests.sim.members.host import Box, Disk, MemberHost
 from tests.sim.members.promises import Promises
 from tests.sim.world import Machine, World
 
-NAMES = ("nas", "pi", "desk", "shed")
+NAMES = ("nas", "pi", "desk", "shed", "barn", "loft")
 DAY_S = 86_400
 
 
 class House:
-    """One machine for each `--down-after`; with 0 it is not watched."""
+    """One machine for each `--down-after`; with 0 it is not watched. `walls`: see `World`."""
 
     def __init__(
-        self, waits_s=(10, 10, 10), offsets_ms=(0, 0, 0, 0), seed=1, delay_s=(0.001, 0.01), watch=None
+        self, waits_s=(10, 10, 10), offsets_ms=(0,) * 6, seed=1, delay_s=(0.001, 0.01), watch=None, walls=()
     ):
         self.world = World(seed, delay_s, watch=watch)
+        self.world.walls = set(walls)
         self.boxes = []
         self.promises = Promises(self.world, self.boxes)
         for name, wait_s, offset_ms in zip(NAMES, waits_s, offsets_ms, strict=False):

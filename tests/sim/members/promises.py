@@ -41,6 +41,9 @@ class Sight:
         sure_s: when a link of its own last led there, or a working chain had lasted for a second.
         chain_s: since when such a chain works.
         known_s: since when its registry has had that member.
+        peer: the last node there that it had a link of its own with.
+        relays: the watched peers through which a chain last led there, if that node was never a peer.
+        blind_s: the last time at which one of these was lost too.
     """
 
     host: object = None
@@ -48,6 +51,9 @@ class Sight:
     sure_s: float = -inf
     chain_s: float = inf
     known_s: float = inf
+    peer: object = None
+    relays: tuple = ()
+    blind_s: float = -inf
 
 
 class Promises:
@@ -78,6 +84,7 @@ class Promises:
                 # A stale link to an earlier node says nothing about the machine.
                 if sight.host is None or other.started_s >= sight.host.started_s:
                     sight.host, sight.maybe_s = other, now_s
+            self._note_relays(host)
             working = _reached(host, self._works)
             for box in self.boxes:
                 sight = self._sights[host, box]
@@ -86,6 +93,32 @@ class Promises:
                     sight.sure_s = now_s
                 is_known = box.disk.id in host.table.of_kind("member")
                 sight.known_s = min(sight.known_s, now_s) if is_known else inf
+
+    def _note_relays(self, host):
+        now_s = self.world.now_s
+        for endpoint in host.links.values():
+            self._sights[host, endpoint.peer_end.host.box].peer = endpoint.peer_end.host
+        sights = {box: self._sights[host, box] for box in self.boxes}
+        peers = [
+            box
+            for box, each in sights.items()
+            if box.down_after_s and each.peer is not None and each.maybe_s == now_s
+        ]
+        for sight in sights.values():
+            if sight.maybe_s == now_s:
+                sight.relays = () if sight.peer is sight.host else tuple(peers)
+            elif any(sights[relay].maybe_s < now_s for relay in sight.relays):
+                is_together = any(abs(sights[relay].maybe_s - sight.maybe_s) < 2 for relay in sight.relays)
+                if is_together or sight.blind_s > sight.maybe_s:
+                    sight.blind_s = now_s
+
+    def _leaves_it_to_others(self, host):
+        """Whether this node is alone, as are three watched machines with lower ids, and may still wait."""
+        now_s = self.world.now_s
+        lower = [self._sights[host, b] for b in self.boxes if b.down_after_s and b.disk.id < host.box.disk.id]
+        lost_s = [sight.maybe_s for sight in lower if sight.blind_s == now_s]
+        wait_s = GOODBYE * max(box.down_after_s for box in self.boxes) + self.skew_s + 4
+        return not host.links and len(lost_s) >= 3 and now_s < max(lost_s) + wait_s
 
     def _works(self, a, b):
         passes = self.world.passes(a.address, b.address)
@@ -110,7 +143,7 @@ class Promises:
             self.look()
             self._check_true(host, box)
             self._check_once(host, box, record)
-        elif host.box is not box and self._sights[host, box].maybe_s < self.world.now_s - 2:
+        elif host.box.disk.id != box.disk.id and self._sights[host, box].maybe_s < self.world.now_s - 2:
             raise Violation(f"false comfort: {host} says that {box} is back")
         self.world.totals["down" if is_down(record) else "back"] += 1
         self.notices[record.digest] = Notice(record, host, self.world.now_s)
@@ -148,7 +181,7 @@ class Promises:
         if now_s < self.fault_s + CALM_S:
             return
         for host in self.world.living():
-            if host.paused or host.released or not host.box.down_after_s:
+            if host.paused or host.released or not host.box.down_after_s or self._leaves_it_to_others(host):
                 continue
             for box in self.boxes:
                 is_due = box is not host.box and box.down_after_s and now_s > self._latest_s(host, box)
@@ -158,7 +191,7 @@ class Promises:
     def _latest_s(self, host, box):
         sight = self._sights[host, box]
         since_s = max(sight.maybe_s, sight.known_s)
-        blind_s = max(host.running_s + 10, self._rejoined_s[host])
+        blind_s = max(host.running_s + 10, self._rejoined_s[host], sight.blind_s)
         saw_it_go = since_s > blind_s and sight.sure_s == sight.maybe_s
         factor = GOODBYE if sight.host is not None and sight.host.has_left else 1 if saw_it_go else UNSEEN
         return max(max(since_s, blind_s) + factor * box.down_after_s + 4, host.running_s + WAKING_S)

@@ -5,6 +5,7 @@ from random import Random
 
 from tests.sim.members.house import House
 from tests.sim.members.promises import GOODBYE, UNSEEN
+from tests.sim.star import house_walls
 
 FAULTS_S = 150.0
 SKEWS_MS = (0, 300, 5_000, 20_000)
@@ -25,6 +26,16 @@ FAULTS = (
 # Many end just as a notice is due: after the wait, or after it and the 6 s until a silent link is closed.
 DURATIONS_S = (0.5, 2.0, 5.0, 9.0, 10.0, 11.0, 15.0, 16.0, 20.0, 30.0, 45.0, 120.0)
 
+# Every fourth seed has one of these: the number of machines, and those of each site. The first machine is
+# always a server. In two stars the last is one too, and it may stay off.
+STARS = (
+    (3, [[1], [2]]),
+    (4, [[1], [2]]),
+    (4, [[1, 2], [3]]),
+    (6, [[1], [2], [3], [4]]),
+    (6, [[1], [2], [3], [4], [5]]),
+)
+
 # The longest pause between two dials, and time to compare.
 RELINK_S = 45.0
 
@@ -35,12 +46,16 @@ class Run:
     def __init__(self, seed, watch=None):
         self.rng = rng = Random(f"members {seed}")
         count, skew_ms = rng.choice((2, 3, 3, 3, 4)), rng.choice(SKEWS_MS)
+        sites = []
+        if seed % 4 == 3:
+            count, sites = rng.choice(STARS)
         self.house = House(
             [rng.choice(WAITS_S) for _ in range(count)],
             [rng.randint(-skew_ms, skew_ms) for _ in range(count)],
             seed,
             rng.choice(((0.0005, 0.002), (0.005, 0.1))),
             watch,
+            house_walls(*sites),
         )
         self.world = self.house.world
         self._backups = {box: [self.house.backup(box)] for box in self.house.boxes}

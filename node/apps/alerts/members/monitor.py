@@ -14,10 +14,14 @@ Only watched members are missed, and only they observe. Two entries of the regis
 The version of `notice/ID` is the time stamp of the latest notice, down or back. So however entries merge
 after a cut, the key has a value exactly if the last word on that member is "down".
 
-An observer that reaches nobody and newly misses several members reports itself instead, under its own id.
+An observer that reaches nobody and has lost several members together reports itself instead, under its id.
 Members that have said goodbye or are paused do not count for that, and a paused observer names the others.
 A pause of `nodes/NAME` holds back steps 1 and 2. In a large cluster a few observers take each step first,
 and the others only if it is still open a moment later.
+
+The members behind a lost relay are not missed (`relays.py`). An observer that this leaves alone names the
+relay, but under its own id, since its own line may be the cause. All sites around a server are then in that
+state, and cannot agree on one notice. So a few report in time, and the others wait as after a goodbye.
 
 A member that has replaced a disk takes step 3 for the old member, and posts even if there was no notice.
 
@@ -39,14 +43,15 @@ from cluster.registry.table import RegistryTable, read_value
 from node.admission import Admission, PostResult
 from node.apps.alerts.checks.pauses import Pauses
 from node.apps.alerts.members.notices import (
-    LOST_CONTACT,
     Absence,
     back_notice,
     down_notice,
+    lost_contact_text,
     new_disk_notice,
     series_name,
     stamp_after,
 )
+from node.apps.alerts.members.relays import TOGETHER_S, LostRelays
 from node.apps.alerts.plans import firing
 from node.apps.alerts.plans.plan import Draft
 from validator.stored_time import is_from_the_future
@@ -107,6 +112,8 @@ class Monitor:
         self._admission = admission
         self._stale_ms = min(STALE_MS, ttl_ms // 2)
         self._missed: dict[str, _Missed] = {}  # by member id
+        self._relays = LostRelays()
+        self._deferred_s: float | None = None  # since when this node leaves a lost relay to other sites
         # When to answer for each member that runs without its entry. Set when it is first seen so.
         self._answer_for_s: dict[str, float] = {}
         self._is_cut_off = False  # This node reaches nobody, and has written an absence about itself.
@@ -126,6 +133,8 @@ class Monitor:
         missing: list[Machine] = []
         if own.down_after_ms:
             missing = [m for m in others if m.value.down_after_ms and not m.is_present]
+        self._relays.follow(missing, contacts)
+        missing = [m for m in missing if m.id not in self._relays.out_of_sight]
         self._note_missing(missing, contacts, now)
         self._lag_s = BACKUP_S if missing and self._is_backup(others) else 0.0
         # These come first, before a link can bring the end of the absence.
@@ -177,14 +186,16 @@ class Monitor:
     def _note_missing(self, missing: Sequence[Machine], contacts: Contacts, now: Now) -> None:
         """Start the wait for each member that is newly missing, and end it for those that are back."""
         saw_them_go = now.s >= contacts.slept_s + AFTER_PAUSE_S
-        if self._is_cut_off and contacts.peers:
+        if contacts.peers and (self._is_cut_off or self._deferred_s is not None):
             # The links return one by one, so the waits start anew.
             self._missed = {}
             saw_them_go = False
         self._is_cut_off = not contacts.peers and self._machines.own_id in self._table.of_kind(ABSENCE)
+        ahead = [id for id in self._relays.stranded if id < self._machines.own_id]
+        self._deferred_s = self._relays.alone_s if len(ahead) >= FIRST_OBSERVERS else None
+        seen = {m.id for m in missing if saw_them_go and m.known and not self._relays.was_behind_relay(m.id)}
         self._missed = {
-            m.id: self._missed.get(m.id) or _Missed(now, unseen=not (saw_them_go and m.known))
-            for m in missing
+            m.id: self._missed.get(m.id) or _Missed(now, unseen=m.id not in seen) for m in missing
         }
 
     def _is_backup(self, others: Sequence[Machine]) -> bool:
@@ -195,6 +206,8 @@ class Monitor:
 
     def _wait_ends_s(self, machine: Machine) -> float:
         """Return the monotonic time at which a missing member counts as down."""
+        if self._deferred_s is not None:
+            return self._deferred_s + STOPPED_FACTOR * machine.value.down_after_ms / 1000
         missed = self._missed[machine.id]
         if machine.known and machine.known.stopped:
             factor = STOPPED_FACTOR
@@ -220,18 +233,28 @@ class Monitor:
             return []
         own_id = self._machines.own_id
         names = _distinct({m.id: m.value.name for m in others} | {own_id: own.name})
+        unreported = [m for m in missing if self._read(NOTICE, m.id) is None]
+        last_s = max(missed.since.s for missed in self._missed.values())
         newly_missing = {
             m.id
-            for m in missing
-            if self._read(NOTICE, m.id) is None and not is_in_maintenance(m, self._pauses, now.wall_ms)
+            for m in unreported
+            if self._missed[m.id].since.s >= last_s - TOGETHER_S
+            and not is_in_maintenance(m, self._pauses, now.wall_ms)
         }
         newly_overdue = [m for m in overdue if m.id in newly_missing]
         has_lost_all = not contacts.peers and len(newly_missing) > 1 and bool(newly_overdue)
+        suspects: list[str] = []
+        if self._relays.out_of_sight and not contacts.peers:
+            newly_overdue = [m for m in overdue if m in unreported]
+            has_lost_all = bool(newly_overdue)
+            ids = newly_missing | {m.id for m in newly_overdue}
+            peers = ids & {m.id for m in missing if m.known and m.known.address}
+            suspects = sorted(names[id] for id in peers) + sorted(names[id] for id in ids - peers)
         if self._is_paused(own.name, now):
             if self._is_cut_off and self._read(NOTICE, own_id) is not None:
                 return []  # Its notice from before the pause stands for all the others.
         elif self._is_cut_off or has_lost_all:
-            text = f"{names[own_id]} {LOST_CONTACT}"
+            text = lost_contact_text(names[own_id], suspects)
             return [(own_id, self._absence(own_id, names[own_id], text, (newly_overdue or overdue)[0], now))]
         doubt = "" if contacts.peers else f", or {names[own_id]} is cut off"
         return [
@@ -371,7 +394,8 @@ class Monitor:
         time_ms = now.wall_ms
         reported = self._read(NOTICE, id)
         if reported is not None:
-            draft = back_notice(id, reported, now.wall_ms)
+            member = read_value(self._table.of_kind(MEMBER).get(id), MemberValue)
+            draft = back_notice(id, reported, now.wall_ms, member.name if member else reported.name)
             if not self._store(draft, now):
                 return []
             time_ms = draft.time_stamp

@@ -1,6 +1,6 @@
 """The records under `nodes/NAME`. Each follows from an `Absence`, so that all nodes make the same one."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from typing import Annotated, Final
 
@@ -21,6 +21,8 @@ DOWN_ATTRIBUTES: Final = {"priority": "high", "tags": DOWN_TAG}
 LOST_CONTACT: Final = "has lost contact with all other machines"
 # The end of the only recovery that is news even without a notice before it.
 NEW_DISK: Final = "is back, with a new disk"
+
+_SUSPECTS_NAMED_MAX: Final = 3
 
 
 class Absence(Struct, frozen=True):
@@ -50,6 +52,18 @@ def series_names(member_id: str, machine: str) -> tuple[str, str]:
     return series_name(machine), series_name(f"{machine[:64]}-{member_id[:4]}")
 
 
+def lost_contact_text(name: str, suspects: Sequence[str]) -> str:
+    """Return the text by which a machine reports itself. The death of `suspects` would look the same."""
+    text = f"{name} {LOST_CONTACT}"
+    if not suspects:
+        return text
+    if len(suspects) == 1:
+        return f"{suspects[0]} is down, or {text}"
+    if len(suspects) > _SUSPECTS_NAMED_MAX:
+        suspects = [*suspects[:_SUSPECTS_NAMED_MAX], f"{len(suspects) - _SUSPECTS_NAMED_MAX} more"]
+    return f"{', '.join(suspects[:-1])} and {suspects[-1]} are down, or {text}"
+
+
 def down_notice(member_id: str, absence: Absence) -> Draft:
     return _draft(member_id, absence.name, absence.due_at, absence.text, DOWN_ATTRIBUTES, absence.due_at)
 
@@ -61,8 +75,11 @@ def stamp_after(last_ms: int, wall_ms: int) -> int:
     return max(wall_ms, min(last_ms + 1, wall_ms + FUTURE_MS_MAX))
 
 
-def back_notice(member_id: str, absence: Absence, wall_ms: int) -> Draft:
-    """Return the notice that a member is back. Its id does not depend on `wall_ms`, so it comes once."""
+def back_notice(member_id: str, absence: Absence, wall_ms: int, name: str) -> Draft:
+    """Return the notice that a member, now called `name`, is back.
+
+    Its id does not depend on `wall_ms`, so it comes once.
+    """
     time_stamp = stamp_after(absence.due_at, wall_ms)
     span = rough_duration_text(time_stamp - absence.since)
     if absence.unseen:
@@ -72,6 +89,8 @@ def back_notice(member_id: str, absence: Absence, wall_ms: int) -> Draft:
         text += " in contact with other machines"
     if absence.since <= time_stamp:  # Otherwise it was noted by a clock that was ahead.
         text += f" after {span}"
+    if series_name(absence.name) not in series_names(member_id, name):  # It may be a copy of the disk.
+        text += f", under the name {name}"
     return _draft(member_id, absence.name, absence.due_at + 1, text, {"tags": RECOVERED_TAG}, time_stamp)
 
 

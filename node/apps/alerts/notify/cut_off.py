@@ -10,6 +10,7 @@ from cluster.protocol.engine_io import Now
 from cluster.registry.machines import Machine
 from node.apps.alerts.members import notices
 from node.apps.alerts.members.monitor import is_in_maintenance
+from node.apps.alerts.members.relays import relays_of
 from node.apps.alerts.notify.backlog import Backlog, Item
 from node.apps.alerts.notify.context import NodeContext
 from node.apps.alerts.notify.message import Message
@@ -67,9 +68,11 @@ class CutOff:
         """Count the machines that were seen to go in silence, and whose notices are about to join `items`."""
         names = {item.name for item in items}
         count = 0
-        for machine in self._missing(now):
+        missing = self._missing(now)
+        behind_relays = relays_of(missing)
+        for machine in missing:
             known = machine.known
-            if known is None:
+            if known is None or machine.id in behind_relays:
                 continue
             # A notice's entry overtakes its record, so the entry does not show that the record is here.
             due_s = known.left_s + machine.value.down_after_ms / 1000
