@@ -17,9 +17,17 @@ class Cluster:
     host_type, promises_type = PlanHost, Promises
 
     def __init__(
-        self, offsets_ms=(0, 0, 0), ttl_s=600, seed=1, delay_s=(0.001, 0.01), released=(), watch=None
+        self,
+        offsets_ms=(0, 0, 0),
+        ttl_s=600,
+        seed=1,
+        delay_s=(0.001, 0.01),
+        released=(),
+        watch=None,
+        walls=(),
     ):
         self.world = World(seed, delay_s, ttl_ms=ttl_s * 1000, watch=watch)
+        self.world.walls = set(walls)
         self.promises = self.promises_type(self.world)
         self.machines = [self._new_machine(n, offset) for n, offset in enumerate(offsets_ms)]
         self._released = {self.machines[n] for n in released}

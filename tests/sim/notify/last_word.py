@@ -6,12 +6,15 @@ The truth is the state that `dayfly status` shows: that of each check, and wheth
 from functools import partial
 from random import Random
 
+import pytest
+
 from node.apps.alerts.checks.messages import back_text
 from node.delivery.failure import Failure
 from tests.sim import checks
 from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.notify.cluster import NTFY, WEBHOOK
 from tests.sim.notify.house import House
+from tests.sim.star import house_walls
 from tests.sim.world import Violation
 
 STEPS = 10
@@ -60,6 +63,9 @@ class LastWordRun:
         self._backups = {host.machine: [(self.house.backup(host), 0)] for host in self.house.first}
         self._knowers = []  # for each message, the machines that can know of it
         self._erased = set()  # the nodes whose disks were replaced. A request of theirs may still arrive.
+        self._unshared = set()  # the numbers of doubtful messages, until the nodes have linked
+        self._never_shared = set()  # those that were still unshared when all records expired
+        self._skipped_ms = 0  # by how much blackouts have moved all clocks
         self.receiver.on_accept = self._note_message
         for name, schedule in self.schedules.items():
             self.house.watch(self.house.first[0], name, schedule, self._failures)
@@ -184,6 +190,9 @@ class LastWordRun:
         for host in hosts:
             self.house.stop(host, "power")
         self.house.skip(seconds)
+        self._skipped_ms += seconds * 1000
+        if seconds > TTL_S:
+            self._never_shared |= self._unshared
         for host in hosts:
             self.house.start(host.machine)
 
@@ -210,12 +219,28 @@ class LastWordRun:
         linked = {
             each.machine for each in links if each.alive and self.world.passes(host.address, each.address)
         }
+        is_apart = not linked.issuperset(each.machine for each in self._neighbours(host))
+        has_wrong_clock = any(step_ms != self._skipped_ms for step_ms in self.world.steps_ms.values())
+        if is_apart and (has_wrong_clock or self.receiver.loses_answers):
+            self._unshared.add(len(self._knowers))
         self._knowers.append(linked if host in self._erased else {host.machine, *linked})
+
+    def _neighbours(self, host):
+        """Return the running nodes that this one should be linked with."""
+        others = [each for each in self.world.living() if each is not host]
+        return [each for each in others if frozenset((host.address, each.address)) not in self.world.walls]
+
+    def _fail(self, name, word, state):
+        words, _ = self.house.last_words()
+        if name in words and words[name][1] in self._never_shared:
+            pytest.xfail("a partition outlasted the TTL: docs/reference/destinations.md, The last message")
+        raise Violation(f"wrong last word: {name} is {state}, but the phone says {word}")
 
     def _wait_for_agreement(self):
         world = self.world
         assert world.run_until(lambda: not checks.unlinked(world), 200, every_s=1.0), "no links"
         world.note("quiet")
+        self._unshared.clear()
         wrong_since_s, steady_s = {}, world.now_s + STEADY_S
         while world.now_s < steady_s:
             self.house.run(2)
@@ -224,7 +249,7 @@ class LastWordRun:
             for (name, word, state), since_s in wrong_since_s.items():
                 steady_s = world.now_s + STEADY_S
                 if world.now_s > since_s + PROMISED_S + (NOTICE_DUE_S if state == "down" else 0):
-                    raise Violation(f"wrong last word: {name} is {state}, but the phone says {word}")
+                    self._fail(name, word, state)
         world.totals["quiet periods"] += 1
         running = {host.machine for host in world.living()}
         for knowers in self._knowers:
@@ -269,6 +294,20 @@ class LastWordRun:
             if any("has lost contact" in record.raw for record in last):  # That stands for all the others.
                 return {name: states[name] for name in self.schedules}
         return states
+
+
+class StarLastWordRun(LastWordRun):
+    """The first machine is a server, and the others reach only that."""
+
+    sizes = (3, 3, 5)
+
+    def _new_house(self, offsets_ms, url, **options):
+        sites = [[number] for number in range(1, len(offsets_ms))]
+        return House(offsets_ms, url, walls=house_walls(*sites), **options)
+
+    def _mend(self):
+        super()._mend()
+        self._start(self.house.machines[0])  # The promise is about nodes that are linked.
 
 
 class CalmLastWordRun(LastWordRun):

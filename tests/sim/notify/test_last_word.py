@@ -19,7 +19,7 @@ from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.notify.cluster import NTFY, WEBHOOK
 from tests.sim.notify.house import House
 from tests.sim.notify.household import HouseholdRun
-from tests.sim.notify.last_word import CalmLastWordRun, LastWordRun
+from tests.sim.notify.last_word import CalmLastWordRun, LastWordRun, StarLastWordRun
 from validator.series import NOTIFY_PREFIX
 
 SEEDS = seeds(12, quick=1)
@@ -44,7 +44,8 @@ def _poll_rarely(monkeypatch):
     ],
 )
 def test_the_last_word_agrees_with_the_status(seed):
-    LastWordRun(seed).run()
+    run_type = StarLastWordRun if seed % 8 == 5 else LastWordRun
+    run_type(seed).run()
 
 
 @pytest.mark.parametrize("seed", SEEDS)
