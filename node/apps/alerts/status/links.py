@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from cluster.engine.contacts import Contact
+from cluster.membership.peers import LINKS_MAX
 from cluster.registry.machines import MEMBERS_MAX, Machines
 from cluster.status import ClusterStatus, PeerView
 from node.schema.backlog import BEHIND_FIX, describe_backlog
@@ -14,6 +15,9 @@ BEHIND_WARN_S = 60.0
 
 def link_warnings(cluster: ClusterStatus, is_cut_off: bool) -> list[WarningView]:
     """Return the warnings. If `is_cut_off`, the summary already says that this node is alone."""
+    if sum(peer.state in ("up", "suspect") for peer in cluster.peers) >= LINKS_MAX:
+        found = f"this node has reached its limit of {LINKS_MAX} links, and refuses further nodes"
+        return [WarningView(found, "run one node at each site, or move some sites to another cluster")]
     if refused := _refused_peers(cluster):
         names = refused[0].name or refused[0].address
         if len(refused) > 1:

@@ -156,6 +156,8 @@ async def test_the_row_of_a_failed_ping_shows_the_end_of_its_log():
         ({"heard_in_vain": {"192.0.2.1:7946": "timed out"}}, "this node hears 1 node and cannot connect"),
         ({"isolated": True, "peers": [gone(replace(LAPTOP, member=""))]}, "should have peers and has none"),
         ({"isolated": True, "peers": [gone(LAPTOP)]}, ""),
+        ({"peers": [LAPTOP] * 128}, "has reached its limit of 128 links"),
+        ({"peers": [LAPTOP] * 127 + [replace(LAPTOP, state="member")]}, ""),
     ],
 )
 async def test_missing_links_are_warnings(monkeypatch, changes, warning):
