@@ -8,11 +8,14 @@ Each figure is a median over several records, and every stream must get every re
 """
 
 import socket
+import ssl
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
+from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
@@ -22,6 +25,7 @@ from scripts.benches.report import Case, Figures, Step
 from tests.api.apps.ntfy.original import ntfy_server
 from tests.api.live import handshake
 from tests.api.rawhttp import frame
+from tests.certificates import make_certificate
 from tests.processes import free_port
 
 STREAMS_COMPARED = ("cpu_ms", "stall_ms", "one_reader_ms")
@@ -42,6 +46,7 @@ class Dialect(NamedTuple):
     subscribe: list[Exchange]
     publish: Exchange
     post_elsewhere: Exchange
+    tls: ssl.SSLContext | None = None  # for the readers
 
 
 def _get(target: str, accept: str = "*/*") -> bytes:
@@ -75,10 +80,25 @@ Server = Callable[[], AbstractContextManager[tuple[int, int]]]
 
 
 @contextmanager
-def _node(release: str = "") -> Generator[tuple[int, int]]:
-    with release_cluster(release) as made:
+def _node(release: str = "", *options: str) -> Generator[tuple[int, int]]:
+    with release_cluster(release, *options) as made:
         node = made.add(multicast=False).wait_ready()
         yield node.port, node.pid
+
+
+@contextmanager
+def _https_node(readers: ssl.SSLContext) -> Generator[tuple[int, int]]:
+    """Run a node with both schemes on its port, and let `readers` trust its certificate."""
+    with tempfile.TemporaryDirectory() as folder:
+        certificate, key = make_certificate(Path(folder))
+        readers.load_verify_locations(certificate)
+        with _node("", "--http-cert", str(certificate), "--http-key", str(key), "--http-plain") as server:
+            yield server
+
+
+def _measure_https(dialect: Dialect, streams: int, records: int, step: Step) -> Figures:
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    return _measure(partial(_https_node, tls), dialect._replace(tls=tls), streams, records, step)
 
 
 @contextmanager
@@ -94,7 +114,9 @@ def _program(*command: object) -> Generator[tuple[int, int]]:
         yield port, pid
 
 
-def stream_cases(form: str, streams: int, records: int, release: str, *, others: bool) -> list[Case]:
+def stream_cases(
+    form: str, streams: int, records: int, release: str, *, others: bool, https: bool = False
+) -> list[Case]:
     servers: dict[str, tuple[Server, Dialect]] = {}
     if release:
         servers[release] = partial(_node, release), FORMS[form]
@@ -103,7 +125,10 @@ def stream_cases(form: str, streams: int, records: int, release: str, *, others:
         servers["ntfy"] = _ntfy, FORMS["ntfy"]
         servers["NATS"] = partial(_program, "nats-server", "-a", "127.0.0.1", "-l", "/dev/null", "-p"), _NATS
         servers["bare loop"] = partial(_program, sys.executable, "scripts/benches/bare_fanout.py"), _BARE
-    return [Case(name, partial(_measure, *server, streams, records)) for name, server in servers.items()]
+    cases = [Case(name, partial(_measure, *server, streams, records)) for name, server in servers.items()]
+    if https:
+        cases.append(Case("dayfly, HTTPS", partial(_measure_https, FORMS[form], streams, records)))
+    return cases
 
 
 def _measure(server: Server, dialect: Dialect, streams: int, records: int, step: Step) -> Figures:
@@ -112,6 +137,8 @@ def _measure(server: Server, dialect: Dialect, streams: int, records: int, step:
 
         def subscribe(number: int) -> socket.socket:
             reader = sockets.enter_context(connect(port, f"127.0.0.{2 + number // PER_ADDRESS}"))
+            if dialect.tls is not None:
+                reader = sockets.enter_context(dialect.tls.wrap_socket(reader, server_hostname="127.0.0.1"))
             for exchange in dialect.subscribe:
                 _ask(reader, exchange)
             return reader

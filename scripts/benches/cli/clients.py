@@ -13,6 +13,7 @@ from scripts.benches.command import measure_commands
 from scripts.benches.fanout import measure_fanout
 from scripts.benches.ntfy import allow_open_files
 from scripts.benches.options import beside_release, reported, several
+from scripts.benches.ordinary import measure_listing, measure_post_many, measure_post_sizes
 from scripts.benches.report import Case, run_cases
 from scripts.benches.resume import measure_resume, measure_situations
 from scripts.benches.streams import FORMS, STREAMS_COMPARED, stream_cases
@@ -26,14 +27,23 @@ NTFY_ROWS = ("publish", "subscribers", "poll", "subscriber-growth", "record-grow
 bench = click.Group()
 
 
+def _checkout(_context: click.Context, _parameter: click.Parameter, path: Path | None) -> Path | None:
+    if path and not (path / "node" / "__main__.py").exists():
+        raise click.UsageError(f"{path} is not a checkout of Dayfly")
+    return path
+
+
+beside_checkout = click.option(
+    "--against", type=click.Path(path_type=Path), callback=_checkout, help="A checkout of an older release."
+)
+
+
 @bench.command()
-@click.option("--against", type=click.Path(path_type=Path), help="A checkout of an older release.")
+@beside_checkout
 @click.option("--turns", default=7, show_default=True, type=click.IntRange(1), help="Runs of each command.")
 @reported
 def commands(against: Path | None, turns: int, **report: Any) -> None:
     """Measure the CPU time of the commands that cron runs."""
-    if against and not (against / "node" / "__main__.py").exists():
-        raise click.UsageError(f"{against} is not a checkout of Dayfly")
     case = Case("dayfly", partial(measure_commands, against, turns))
     run_cases("commands", [case], **report)
 
@@ -46,6 +56,49 @@ def client(posts: int, **report: Any) -> None:
     from scripts.benches.client import measure_client  # needs the packages for tests
 
     run_cases("client", [Case("dayfly", partial(measure_client, posts))], **report)
+
+
+@bench.command()
+@several("--nodes", "counts", (1, 3), click.IntRange(1))
+@click.option("--records", default=50_000, show_default=True, type=click.IntRange(1_000, 400_000))
+@reported
+def post_many(counts: tuple[int, ...], records: int, **report: Any) -> None:
+    """Measure `post_many` beside `post` and raw batches."""
+    cases = [Case(f"{count} with --data-dir", partial(measure_post_many, count, records)) for count in counts]
+    run_cases("post-many", cases, **report)
+
+
+@bench.command()
+@beside_checkout
+@reported
+def post_sizes(against: Path | None, **report: Any) -> None:
+    """Measure large posts, and posts in several packets."""
+    run_cases("post-sizes", [Case("dayfly", partial(measure_post_sizes, against))], **report)
+
+
+@bench.command()
+@beside_checkout
+@click.option("--records", default=100_000, show_default=True, type=click.IntRange(1, 900_000))
+@reported
+def listing(against: Path | None, records: int, **report: Any) -> None:
+    """Measure the CPU time of /listAllRecentData."""
+    measure = partial(measure_listing, against, records)
+    cases = [
+        Case("memory", partial(measure, from_disk=False)),
+        Case("disk", partial(measure, from_disk=True)),
+    ]
+    run_cases("listing", cases, **report)
+
+
+@bench.command()
+@reported
+def jetstream(**report: Any) -> None:
+    """Measure saved posts beside JetStream. This needs nats-server."""
+    from scripts.benches.jetstream import LOADS, jetstream_cases  # needs the packages for tests
+
+    if shutil.which("nats-server") is None:
+        raise click.UsageError("nats-server is not installed; run .ci/install")
+    run_cases("jetstream", jetstream_cases(), compared=list(LOADS), **report)
 
 
 @bench.command()
@@ -105,12 +158,15 @@ def fanout(counts: tuple[int, ...], records: int, single_records: int, **report:
 @click.option("--records", default=9, show_default=True, type=click.IntRange(1))
 @beside_release
 @click.option("--others", is_flag=True, help="Also measure ntfy, NATS and a bare loop.")
+@click.option("--https", is_flag=True, help="Also measure a node whose readers use HTTPS.")
 @reported
-def streams(form: str, count: int, records: int, release: str, others: bool, **report: Any) -> None:
+def streams(
+    form: str, count: int, records: int, release: str, others: bool, https: bool, **report: Any
+) -> None:
     """Measure one record's way to many streams."""
     if not allow_open_files(count + 1000):
         raise click.UsageError(f"{count} streams need more open files; raise `ulimit -Hn`")
-    cases = stream_cases(form, count, records, release, others=others)
+    cases = stream_cases(form, count, records, release, others=others, https=https)
     run_cases("streams", cases, compared=STREAMS_COMPARED, **report)
 
 
