@@ -118,6 +118,7 @@ def test_broadcast(tmp_path):
             (reader.home / "post.mjs").write_text(script.replace(":8080", f":{first.port}"))
             assert f"```text\n{reader.type('node post.mjs')}```" in text
             page.take("./scripts/launch")
+            assert page.run("def poll") == "a hello\nb 21.5 °C\n"
             status, *headers, _, body = page.run("wrong").splitlines()
             (warning,) = [header for header in headers if header.startswith("warning:")]
             assert body == '{"result":false,"msg":"Invalid data"}'
@@ -188,6 +189,7 @@ def test_client(nas):
     ):
         assert page.run("import Client") == "Door the door is open\n"
         assert page.run("reach.ok") == "1 of 1\n"
+        assert page.run("post_many") == "500\n"
         assert page.run("client.watch") == "the door is closed\n"
         worker = page.left[0]
         assert page.run("WatchState") == ""
