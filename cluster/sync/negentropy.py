@@ -8,6 +8,7 @@ Below, `lower` and `upper` are ranks in `Items` unless typed as bytes, and a bou
 """
 
 import hashlib
+from itertools import takewhile
 from typing import NamedTuple
 
 from cluster.protocol.items import Items
@@ -47,6 +48,11 @@ FRAME_RESERVE_BYTES = 200
 # 2,700. A correct peer sends at most 862.
 RANGES_MAX = 1024
 
+# A *gap* is a span in which one answer lists so many ids that we lack. A full answer has about 250.
+GAP_IDS_MIN = 200
+# And we hold at most this share of that number in it, since a copy may bring those records again.
+GAP_HELD_SHARE_MAX = 0.25
+
 
 def fingerprint(items: Items, begin: int, end: int) -> bytes:
     # Source: Negentropy Protocol V1. If a peer could choose ids freely, it could make a different set with
@@ -65,15 +71,13 @@ class Step(NamedTuple):
         message: the next one to send, or None when done.
         have: the keys that only we hold.
         need: the digests that only the peer holds.
-        beyond: a bound above which we hold nothing and the peer much, so that copying beats comparing.
-        gap: the lower bound of the first range in which we hold nothing and the peer something.
+        gap: the key after which a gap begins. Then `need` has only what lies before it.
     """
 
     message: bytes | None
     have: list[bytes]
     # If `have` reached its limit, we may have some of these too.
     need: list[bytes]
-    beyond: bytes | None = None
     gap: bytes | None = None
 
 
@@ -110,7 +114,7 @@ class Negentropy:
             return bytes((wire.NEGENTROPY_VERSION,))
         return self._answer(message, None).message()
 
-    def reconcile(self, message: bytes, have_max: int | None = None) -> Step:
+    def reconcile(self, message: bytes, have_max: int | None = None, *, finds_gap: bool = False) -> Step:
         """Take the initiator's next step.
 
         Raises NegentropyError for a malformed message or another version.
@@ -124,8 +128,13 @@ class Negentropy:
         # Without a limit, a peer could claim to have no records, and we would have to return all of ours.
         difference = _Difference(len(self._items) if have_max is None else have_max)
         out = self._answer(message, difference)
+        lists = difference.lists
+        gap = _find_gap(lists) if finds_gap else None
+        if gap is not None:
+            lists = lists[: lists.index(gap)]
+        need = dict.fromkeys(id for each in lists for id in each.need)
         next_message = out.message() if out.says_something else None
-        return Step(next_message, difference.have, list(difference.need), difference.beyond, difference.gap)
+        return Step(next_message, difference.have, list(need), None if gap is None else gap.after)
 
     def _answer(self, message: bytes, difference: "_Difference | None") -> RangeWriter:
         # `difference` is None on the responder.
@@ -138,8 +147,6 @@ class Negentropy:
             upper = self._items.rank(theirs.upper)
             mark = out.mark()
             if theirs.mode is Mode.FINGERPRINT and theirs.payload != fingerprint(self._items, lower, upper):
-                if difference is not None:
-                    difference.note_unequal(out.end, theirs, nothing_here=lower == upper)
                 self._divide(out, lower, upper, theirs.upper)
                 if self._is_full(out):
                     out.rewind(mark)
@@ -155,7 +162,7 @@ class Negentropy:
                     break
             else:
                 if theirs.mode is Mode.ID_LIST and difference is not None:
-                    difference.note(theirs, self._items, lower, upper)
+                    difference.note(theirs, self._items, lower, upper, start=out.end)
                 out.skip(theirs.upper)
             lower = upper
         return out
@@ -217,32 +224,39 @@ class Negentropy:
         return wire.separating_bound(before, after)
 
 
+class _List(NamedTuple):
+    """An id list of the peer that has ids which we lack."""
+
+    need: list[bytes]
+    after: bytes  # They all follow this key or bound.
+    lower: int
+    upper: int
+
+
+def _find_gap(lists: list[_List]) -> _List | None:
+    """Return the first list such that the span from it to the last one is a gap."""
+    lacking = sum(len(each.need) for each in lists)
+    for each in lists:
+        held = lists[-1].upper - each.lower
+        if lacking >= GAP_IDS_MIN and held <= lacking * GAP_HELD_SHARE_MAX:
+            return each
+        lacking -= len(each.need)
+    return None
+
+
 class _Difference:
     def __init__(self, have_max: int) -> None:
         self.have: list[bytes] = []
-        self.need: dict[bytes, None] = {}
-        self.beyond: bytes | None = None
-        self.gap: bytes | None = None
+        self.lists: list[_List] = []
         self._have_max = have_max
-        self._nothing: tuple[bytes, bytes] | None = None  # the last span in which we have no keys
 
-    def note_unequal(self, lower: bytes, theirs: wire.Range, *, nothing_here: bool) -> None:
-        if not nothing_here:
-            self._nothing = None
-            return
-        if self.gap is None:
-            self.gap = lower
-        if self._nothing is not None and self._nothing[1] == lower:
-            lower = self._nothing[0]
-        self._nothing = lower, theirs.upper
-        # This is the newest range, and we have nothing in it: copy the peer's records without a comparison.
-        if theirs.upper == wire.INFINITY:
-            self.beyond = lower
-
-    def note(self, theirs: wire.Range, items: Items, lower: int, upper: int) -> None:
+    def note(self, theirs: wire.Range, items: Items, lower: int, upper: int, start: bytes) -> None:
         their_ids = dict.fromkeys(theirs.ids)
         space = self._have_max - len(self.have)
-        ours = items.keys(lower, min(upper, lower + space + len(their_ids)))
-        our_ids = {key[8:] for key in ours}
-        self.have += [key for key in ours if key[8:] not in their_ids][:space]
-        self.need.update((id, None) for id in their_ids if id not in our_ids)
+        ours = {key[8:]: key for key in items.keys(lower, min(upper, lower + space + len(their_ids)))}
+        self.have += [key for id, key in ours.items() if id not in their_ids][:space]
+        if need := [id for id in their_ids if id not in ours]:
+            # A list is in the order of keys, so a copy can skip the records at its start that we hold.
+            shared = list(takewhile(ours.__contains__, their_ids))
+            after = ours[shared[-1]] if shared else start
+            self.lists.append(_List(need, after, lower, upper))

@@ -1,8 +1,9 @@
 """Schedule and run anti-entropy sessions.
 
 A *session* reconciles one time window with one peer (`negentropy.py`): we pull what we lack, and announce
-what the peer lacks. A node that lacks most records first copies them in pages. The copy begins where its own
-records end, so it keeps its progress without any saved state. `turns.py` says when a session must wait.
+what the peer lacks. Where we lack nearly all records, we copy them in pages, which saves listing and
+requesting each id. The comparison finds that place anew, so a copy keeps its progress without any saved
+state. `session.py` has the phases, and `turns.py` says when a session must wait.
 
 A session starts when a link comes up (`joining`), when a ping's fingerprint differs, and in a periodic round
 over the peers that still differ. A full node starts none for a difference, and its peers start few with it.
@@ -23,7 +24,6 @@ from cluster.protocol.messages import (
     IHAVE_DIGESTS_MAX,
     NO_ORIGIN,
     PAGES_AHEAD_FEATURE,
-    PAGES_AHEAD_MAX,
     Fetch,
     Reconcile,
     Reconciled,
@@ -31,7 +31,7 @@ from cluster.protocol.messages import (
 from cluster.sync.catch_up import FRUITLESS, CatchUp
 from cluster.sync.negentropy import FINE, Negentropy, fingerprint
 from cluster.sync.negentropy_wire import NegentropyError
-from cluster.sync.session import Session
+from cluster.sync.session import Phase, Session
 from cluster.sync.turns import Turns
 from validator import FUTURE_MS_MAX, key_bound
 
@@ -140,8 +140,8 @@ class Reconciliation:
 
     def pages_cover(self, peer: bytes, now: Now) -> bool:
         """Return whether a running copy probably brings what this peer holds."""
-        is_fetching = any(session.fetching for session in self._sessions.values())
-        return is_fetching and not self._turns.may_start(peer, now.s)
+        is_copying = any(session.phase is Phase.COPYING for session in self._sessions.values())
+        return is_copying and not self._turns.may_start(peer, now.s)
 
     def is_comparing(self, peer: bytes) -> bool:
         """Whether a session over all records is queued or runs, or what one found may be on its way."""
@@ -232,7 +232,7 @@ class Reconciliation:
 
     def reconciled(self, peer: bytes, message: Reconciled, now: Now) -> list[Effect]:
         session = self._sessions.get(peer)
-        if session is None or session.held is not None:
+        if session is None or session.phase is not Phase.COMPARING:
             return []  # belongs to a session that we gave up
         if (message.lower_ms, message.upper_ms) != (session.lower_ms, session.upper_ms):
             return []  # the same, but a new session has begun
@@ -244,7 +244,7 @@ class Reconciliation:
         try:
             _check_length(message.message)
             have_max = min(max(_announced_max(self._peers[peer]) - session.announced, 0), IHAVE_DIGESTS_MAX)
-            step = _negentropy(items).reconcile(message.message, have_max)
+            step = _negentropy(items).reconcile(message.message, have_max, finds_gap=session.may_copy)
         except NegentropyError as error:
             del self._sessions[session.peer]
             return [CloseLink(peer, "bad-sync", str(error)), *self._next(now)]
@@ -258,24 +258,26 @@ class Reconciliation:
         if need:
             self._pulling = session.joining or (self._pulling and self._pull.found > 0)
             self._pull.announced(peer, NO_ORIGIN, need, now.s, at_once=True, found=True)
-        beyond = None if session.fetched else step.beyond
-        if session.seeks_gap and step.message is not None:
-            beyond = step.gap or b""
-        session.seeks_gap = False
         if session.joining:
-            self.catch_up.found(peer, need, last=beyond is None and step.message is None)
-        if beyond is not None:
-            return [*effects, self._fetch(session, beyond)]
+            self.catch_up.found(peer, need, last=step.message is None and step.gap is None)
+        if step.gap is not None:
+            session.may_copy = False
+            return [*effects, self._fetch(session, step.gap, now)]
         if step.message is None:
-            if session.joining:
-                self.compared_s[peer] = session.begun_s
-            full = self.full_peers.get(peer)
-            # An earlier session has left out the last records that the peer took.
-            if full is not None and session.begun_s > full.since_s + STABLE_AGE_MS / 1000:
-                full.rests_until_s = now.s + FULL_REST_S
-            return effects + self._finish(session, now)
-        session.held = step.message
+            return effects + self._complete(session, now)
+        session.phase = Phase.PAUSED
+        session.next_message = step.message
         return effects + self.resume(now)
+
+    def _complete(self, session: Session, now: Now) -> list[Effect]:
+        """End a session that has compared its whole window."""
+        if session.joining:
+            self.compared_s[session.peer] = session.begun_s
+        full = self.full_peers.get(session.peer)
+        # An earlier session has left out the last records that the peer took.
+        if full is not None and session.begun_s > full.since_s + STABLE_AGE_MS / 1000:
+            full.rests_until_s = now.s + FULL_REST_S
+        return self._finish(session, now)
 
     def received(self, event: RecordsReceived, now: Now) -> list[Effect]:
         self.catch_up.received(event, now.s)
@@ -293,7 +295,7 @@ class Reconciliation:
             session.alive(now.s)
             return []
         session.answered(now.s)
-        return self._page(session, event, now) if session.fetching else []
+        return self._page(session, event, now) if session.phase is Phase.COPYING else []
 
     def _page(self, session: Session, event: RecordsReceived, now: Now) -> list[Effect]:
         self.found_total += len(event.admitted.stored)
@@ -303,12 +305,13 @@ class Reconciliation:
             del self._sessions[session.peer]
             reason = "link closed: the peer said that it has more records, but did not send them"
             return [CloseLink(event.peer, "bad-sync", reason), *self._next(now)]
-        enough = event.admitted.full or self._overlaps_pushes(session, now)
-        little = session.brings_little(now.s) or bool(event.admitted.known and not event.admitted.stored)
-        if event.more and not (enough or little or event.last >= key_bound(session.upper_ms)):
-            return [self._fetch(session, event.last)]
-        # Compare the rest, to request only the missing records.
-        session.fetching, session.fetched = False, not little
+        admitted = event.admitted
+        is_last = not event.more or event.last >= key_bound(session.upper_ms)
+        is_useless = len(admitted.known) > len(admitted.stored) or session.brings_little(now.s)
+        if not (is_last or is_useless or admitted.full or self._overlaps_pushes(session, now)):
+            session.may_copy |= bool(admitted.stored)
+            return [self._fetch(session, event.last, now)]
+        # The comparison finds what the copy has left out, before and behind it.
         return self._initiate(session)
 
     def alive(self, peer: bytes, now: Now) -> None:
@@ -320,9 +323,8 @@ class Reconciliation:
         effects: list[Effect] = []
         for peer, session in self._sessions.items():
             is_busy = self._pull.found > PULL_BACKLOG_MAX and peer in self._pull.asked_peers
-            if session.held is not None and not is_busy:
-                effects += self._send(session, session.held)
-                session.held = None
+            if session.phase is Phase.PAUSED and not is_busy:
+                effects += self._send(session, session.next_message)
         if self._joins and not (self._sessions or self._pull.found):
             effects += self._next(now)
         return effects
@@ -344,7 +346,7 @@ class Reconciliation:
 
     def _check_limits(self, session: Session, now: Now) -> list[Effect]:
         """End the session if its time is up."""
-        if session.held is not None and self._pull.found:
+        if session.phase is Phase.PAUSED and self._pull.found:
             session.answered(now.s)  # we paused the session, so the peer is not late
         if now.s < session.deadline_s(self._peers[session.peer]):
             return []
@@ -362,19 +364,21 @@ class Reconciliation:
         return pushed_ms is not None and pushed_ms < session.upper_ms
 
     def _next(self, now: Now) -> list[Effect]:
-        """Start the next session: new peers first, and of those the one with the most records."""
-        if new := [peer for peer in self._joins if self._turns.may_start(peer, now.s)]:
-            return self._start(max(new, key=lambda p: self._joins[p]), now, joining=True)
+        """Start all sessions whose turn it is: new peers first, and of those the ones with more records."""
+        effects: list[Effect] = []
+        for peer in sorted(self._joins, key=lambda p: -self._joins[p]):
+            if self._turns.may_start(peer, now.s):
+                effects += self._start(peer, now, joining=True)
         if now.s >= self._round_ends_s or self._pull.paused(now.s):
-            return []
+            return effects
         for peer in list(self._round):
             if peer not in self._history or self._rests(peer, now):
                 self._round.remove(peer)
             elif self._turns.may_start(peer, now.s):
                 self._round.remove(peer)
                 self._round_ends_s = min(self._round_ends_s, now.s + self._sync_interval_s * ROUND_SHARE)
-                return self._start(peer, now, joining=False)
-        return []
+                effects += self._start(peer, now, joining=False)
+        return effects
 
     def _start(self, peer: bytes, now: Now, *, joining: bool) -> list[Effect]:
         self.rounds_total += 1
@@ -393,23 +397,20 @@ class Reconciliation:
             upper_ms = max(min(upper_ms, pushed_ms - STABLE_AGE_MS), 0)
         session = Session(peer, lower_ms, upper_ms, now.s, joining, peer_records)
         self._sessions[peer] = session
-        session.fetched = repeated
         if joining:
             self.catch_up.started(peer, now.s)
-        # A copy saves 64 bytes for each record, because its id is neither listed nor requested.
-        if joining and peer_records > 2 * len(self._holdings):
-            if not len(self._holdings):
-                return [self._fetch(session, b"")]
-            session.seeks_gap = True
+        if peer_records and not len(self._holdings):
+            session.began_empty = True
+            return [self._fetch(session, b"", now)]
         return self._initiate(session)
 
-    def _fetch(self, session: Session, after: bytes) -> Effect:
-        session.fetching = session.fetched = True
+    def _fetch(self, session: Session, after: bytes, now: Now) -> Effect:
+        session.phase = Phase.COPYING
         session.after = after
         peer = self._peers[session.peer]
         # On a LAN, pages ahead would only wait in our socket, in front of fresh posts.
         if peer.is_slow and PAGES_AHEAD_FEATURE in peer.hello.features:
-            return Send(session.peer, Fetch(after, PAGES_AHEAD_MAX))
+            return Send(session.peer, Fetch(after, session.count_fetch(peer, now.s)))
         return Send(session.peer, Fetch(after))
 
     def _initiate(self, session: Session) -> list[Effect]:
@@ -419,6 +420,7 @@ class Reconciliation:
         return self._send(session, first)
 
     def _send(self, session: Session, message: bytes) -> list[Effect]:
+        session.phase = Phase.COMPARING
         self.bytes_out += len(message)
         return [Send(session.peer, Reconcile(session.lower_ms, session.upper_ms, message))]
 

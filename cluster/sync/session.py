@@ -1,12 +1,23 @@
 """The state and the time limits of one reconciliation session.
 
+    phase       awaits                      then
+    COMPARING   the peer's `Reconciled`     COPYING, if it shows a gap (`negentropy.py`)
+                                            PAUSED, if there is more to compare
+                                            the end, otherwise
+    PAUSED      room in the pull table      COMPARING
+    COPYING     the peer's next `Page`      COMPARING from the start, if it is the last or mostly known
+
+An empty node begins with COPYING, and any other with COMPARING.
+
 Sessions take turns (`turns.py`), so without limits a stuck or hostile peer could block those with all others.
 A frame that has begun within a limit may end after it: bytes of records are progress, and pings are not.
 """
 
 from dataclasses import dataclass, field
+from enum import Enum, auto
 
 from cluster.membership.peers import Peer
+from cluster.protocol.messages import PAGES_AHEAD_MAX
 
 # Of complete silence, on a LAN.
 SESSION_TIMEOUT_S = 5.0
@@ -29,6 +40,16 @@ LARGE_S = 30.0
 # With only so much time left, paging gives way to Negentropy, which finds the few missing records sooner.
 SEARCH_S_MIN = 30.0
 
+# The peer may send as many pages ahead as were requested in so many of its quickest round trips. That fills a
+# long link, and leaves little in front of an urgent record even if a proxy buffers all that is sent.
+AHEAD_ROUND_TRIPS = 3
+
+
+class Phase(Enum):
+    COMPARING = auto()
+    PAUSED = auto()
+    COPYING = auto()
+
 
 @dataclass(slots=True)
 class Session:
@@ -39,15 +60,14 @@ class Session:
     joining: bool  # whether the session was started because a link came up
     peer_records: int  # how many records the peer held when the link came up
     announced: int = 0  # how many records we announced to the peer
-    # Whether we are copying pages of the peer's records; the next one begins after the key `after`.
-    fetching: bool = False
-    after: bytes = b""
-    # Whether to copy no more pages: we have them all, or they did not help the last time.
-    fetched: bool = False
-    # Whether the peer's first answer is to show where a copy of most of its records should begin.
-    seeks_gap: bool = False
-    # The next message, if the session is paused until more of the missing records have arrived.
-    held: bytes | None = None
+    began_empty: bool = False  # whether this node held no record
+    phase: Phase = Phase.COMPARING
+    next_message: bytes = b""  # to send after the pause
+    after: bytes = b""  # the key after which the awaited page begins
+    # A further copy needs one that was worth a second page. Otherwise records that are listed but cannot be
+    # stored, such as the losers of conflicts, would be copied for ever.
+    may_copy: bool = True
+    fetches_s: list[float] = field(default_factory=list[float])  # when the recent pages were requested
     heard_s: float = field(init=False)  # when the peer last sent anything
     answered_s: float = field(init=False)  # when the peer last answered
     fruitless_s: float = field(init=False)  # when to give up if the peer sends no new records
@@ -70,6 +90,13 @@ class Session:
     def brings_little(self, now_s: float) -> bool:
         """Whether to stop paging, because too few records are new."""
         return now_s >= self.fruitless_s - SEARCH_S_MIN
+
+    def count_fetch(self, peer: Peer, now_s: float) -> int:
+        """Note the request of a page, and return how many the peer may send ahead of it."""
+        since_s = now_s - AHEAD_ROUND_TRIPS * peer.least_answer_s
+        recent_s = [at_s for at_s in self.fetches_s if at_s > since_s]
+        self.fetches_s = [*recent_s, now_s][-PAGES_AHEAD_MAX:]
+        return len(self.fetches_s)
 
     def answered(self, now_s: float) -> None:
         self.heard_s = self.answered_s = now_s

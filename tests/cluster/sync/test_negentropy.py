@@ -190,7 +190,7 @@ def test_equal_sets_need_only_one_small_message_each_way(count: int) -> None:
     side = Negentropy(items)
     assert len(side.probe()) == 20
     assert side.respond(side.probe()) == b"\x61"
-    assert side.reconcile(b"\x61") == (None, [], [], None, None)
+    assert side.reconcile(b"\x61") == (None, [], [], None)
     if count >= 32:
         assert len(side.initiate()) < 16 * 26
         assert side.respond(side.initiate()) == b"\x61"
@@ -224,32 +224,37 @@ def test_ranges_are_small_for_new_records_and_large_for_old_ones() -> None:
 
 
 @pytest.mark.parametrize("style", ["newest", "probe"])
-@pytest.mark.parametrize(("missing", "told"), [(0, False), (3, False), (1_000, True), (5_000, True)])
-def test_a_node_that_lacks_all_newer_records_learns_where_they_begin(
-    style: str, missing: int, told: bool
-) -> None:
-    """If many newer records are missing, the node gets a bound from which to copy them. The bound may be a
-    little too late, but it is never before a record that the node has. If only a few are missing, it gets
-    their ids.
-    """
+@pytest.mark.parametrize(
+    ("missing", "own_every", "is_gap"),
+    [
+        (3, 150, False),
+        (150, 150, False),
+        (1_000, 10**6, True),
+        (5_000, 150, True),
+        (2_000, 20, True),
+        (2_000, 2, False),
+    ],
+)
+def test_a_gap_is_where_a_node_lacks_many_records_and_holds_few(style, missing, own_every, is_gap) -> None:
+    """The gap never begins within the shared history. Without one, all ids are listed."""
     keys = sorted(some_keys(Random(9), 5_000, 10**9))
-    kept = keys[: len(keys) - missing]
-    lacker, holder = (Negentropy(SortedItems(k), 0, FINE) for k in (kept, keys))
-    message: bytes | None = lacker.probe() if style == "probe" else lacker.initiate(newest_first=True)
-    beyond, listed = None, list[bytes]()
-    while message is not None and beyond is None:
-        step = lacker.reconcile(holder.respond(message))
-        message, beyond = step.message, step.beyond
-        listed += step.need
-    assert (beyond is not None) is told
-    if beyond is None:
-        assert listed == [k[8:] for k in keys[len(kept) :]]
+    shared = keys[:-missing]
+    own = keys[-missing::own_every]
+    lacking = sorted(set(keys[-missing:]) - set(own))
+    lacker, holder = (Negentropy(SortedItems(shared + k), 8_192, FINE) for k in (own, lacking))
+    message = lacker.probe() if style == "probe" else lacker.initiate(newest_first=True)
+    gap, listed = None, set()
+    while message is not None and gap is None:
+        step = lacker.reconcile(holder.respond(message), finds_gap=True)
+        message, gap = step.message, step.gap
+        listed.update(step.need)
+
+    assert (gap is not None) is is_gap
+    if is_gap:
+        assert all(key <= gap for key in shared)
+        assert listed.isdisjoint(key[8:] for key in lacking if key > gap)
     else:
-        assert not listed
-        assert all(k < beyond for k in kept)
-        assert sum(k < beyond for k in keys) - len(kept) < 1_000, (
-            "the bound may be too late by one coarse range at most"
-        )
+        assert listed == {key[8:] for key in lacking}
 
 
 @pytest.mark.heavy

@@ -132,6 +132,23 @@ def test_a_node_stops_reading_pages_without_new_records(records: int) -> None:
     mesh.run_until(lambda: node.engine.ready, 5)
 
 
+def test_records_that_cannot_be_stored_are_not_copied_for_ever() -> None:
+    """The peer's records look like a gap, but each loses its conflict with an older one."""
+    mesh = Mesh(multicast=False)
+    holder = mesh.add(1)
+    node = mesh.add(2, join=(holder.address,))
+    fill(node, 300)
+    now_ms = holder.now().wall_ms
+    holder.store.add_many([Record.of(f"r{n}", "later", sign("later"), now_ms) for n in range(300)], now_ms)
+    # The holder never learns of the winners.
+    mesh.lose = lambda sender, peer, frame: (
+        sender is node and any(isinstance(m, Push | Page) for m in FrameReader().feed(frame))
+    )
+
+    mesh.run_until(lambda: node.engine.ready, 5)
+    assert not node.engine.gaps
+
+
 def test_a_session_that_never_agrees_ends() -> None:
     """The peer answers every time that everything differs. After a while the node stops."""
     mesh, node, liar = with_a_liar(lambda message: Page([], message.after, False))
@@ -218,14 +235,13 @@ def test_a_session_cannot_save_up_time_for_later() -> None:
 
 
 def with_a_liar(page: Callable[[Fetch], Page]) -> tuple[Mesh, MeshLink, MeshNode, MeshNode]:
-    """Return a node that copies records from a dishonest peer.
+    """Return a node that was empty, and so copies records from a dishonest peer.
 
     The peer claims to have 1,000 records. It answers each request after one second, with what `page` returns.
     """
     mesh = Mesh(multicast=False)
     node = mesh.add(1)
     liar = mesh.add(2, join=(node.address,))
-    node.post("hello", "known")
     hello, take = liar.hello, liar.take
     out = RangeWriter()
     out.fingerprint(INFINITY, b"?" * 16)
@@ -244,6 +260,7 @@ def with_a_liar(page: Callable[[Fetch], Page]) -> tuple[Mesh, MeshLink, MeshNode
     liar.hello = lambda: msgspec.structs.replace(hello(), records=1000)
     liar.take = answer
     mesh.run_until(lambda: node.engine.session_peer == liar.node_id, 5)
+    node.post("hello", "known")
     return mesh, node, liar
 
 
