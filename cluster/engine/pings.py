@@ -63,7 +63,7 @@ class Pings:
             _note_round_trip(peer, ping.rtt_us / 1_000_000)
         _note_status(peer, ping, now)
         measuring: list[Effect] = []
-        if peer.offset_ms - peer.least_offset_ms > DOUBT_MS + peer.round_trip.rto_s * 1000:
+        if peer.offset_ms - peer.least_offset_ms > DOUBT_MS + peer.last_rtt_s * 1000:
             measuring = self.probe([node_id], lag_ms, now)
         else:
             peer.pinged_s = now.s
@@ -131,7 +131,7 @@ class Pings:
 
 def _note_round_trip(peer: Peer, rtt_s: float) -> None:
     peer.rtt_ms = rtt_s * 1000
-    peer.round_trip.add(rtt_s)
+    peer.least_rtt_s = min(peer.least_rtt_s, rtt_s)
     peer.least_answer_s = min(peer.least_answer_s, rtt_s)
 
 

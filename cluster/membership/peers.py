@@ -18,7 +18,6 @@ from cachetools import LRUCache, TTLCache
 
 from cluster.address import is_loopback
 from cluster.membership.candidates import Candidates
-from cluster.membership.round_trip import RoundTrip
 from cluster.protocol.compatibility import hello_offset_ms
 from cluster.protocol.engine_io import LinkUp, Now
 from cluster.protocol.messages import LOOPBACK_FEATURE, Hello
@@ -40,8 +39,8 @@ CLOSE_AFTER_S = 4.0
 # drops the ping, and TCP's fifth retransmission comes after about 11 s.
 FAR_CLOSE_AFTER_S = 15.0
 
-# A timeout lets TCP lose a segment twice: it waits one RTO, then two, and the answer takes a fourth.
-TIMEOUT_RTOS = 4
+# A timeout is so many times the last round trip. That of a ping already includes TCP's retransmissions.
+TIMEOUT_ROUND_TRIPS = 4
 # The ceiling, which bounds how late a dead peer behind a slow link is noticed.
 TIMEOUT_S_MAX = 30.0
 
@@ -50,6 +49,8 @@ FRAME_S_MAX = 600.0
 
 # A link is slow if no round trip was shorter than this. NATS compresses from the same figure on.
 LOCAL_RTT_S_MAX = 0.010
+# Behind a proxy, only the peer's own answers show that it is far. A busy machine nearby is seldom so late.
+PROXIED_RTT_S_MIN = 0.050
 # A local link is slow too while a queue makes its round trips longer than this.
 CROWDED_RTT_S = 2.0
 
@@ -93,7 +94,7 @@ class Peer:
     pushed_s: float = -inf  # when the peer last pushed a record
     pushed_ms: int = 0  # the time stamp of that record
     # Its first sample is the kernel's, so that a busy peer on the LAN is not taken for a far one.
-    round_trip: RoundTrip = field(default_factory=RoundTrip)
+    least_rtt_s: float = 0.0
     # The quickest answer of the peer itself. The kernel sees only the way to a proxy or a tunnel.
     least_answer_s: float = 0.0
     rtt_ms: float | None = None  # the last round trip time
@@ -122,7 +123,9 @@ class Peer:
 
     @property
     def _close_after_s(self) -> float:
-        is_far = self.round_trip.least_s > LOCAL_RTT_S_MAX
+        # The handshake alone does not count, because a node that starts is often busy.
+        answers_late = self.rtt_ms is not None and self.least_answer_s > PROXIED_RTT_S_MIN
+        is_far = self.least_rtt_s > LOCAL_RTT_S_MAX or answers_late
         return self.timeout_s(FAR_CLOSE_AFTER_S if is_far else CLOSE_AFTER_S)
 
     @property
@@ -132,7 +135,12 @@ class Peer:
 
     @property
     def is_crowded(self) -> bool:
-        return max(self.round_trip.smoothed_s, self._pong_late_s) > CROWDED_RTT_S
+        return max(self.last_rtt_s, self._pong_late_s) > CROWDED_RTT_S
+
+    @property
+    def last_rtt_s(self) -> float:
+        """The round trip of the last ping, or else of the handshake."""
+        return self.least_answer_s if self.rtt_ms is None else self.rtt_ms / 1000
 
     @property
     def _pong_late_s(self) -> float:
@@ -141,8 +149,8 @@ class Peer:
 
     def timeout_s(self, lan_s: float) -> float:
         """Return how long to wait on this link for what gets `lan_s` on a LAN."""
-        rto_s = max(self.round_trip.rto_s, self.least_answer_s, self._pong_late_s)
-        return max(lan_s, min(TIMEOUT_RTOS * rto_s, TIMEOUT_S_MAX))
+        rtt_s = max(self.last_rtt_s, self._pong_late_s)
+        return max(lan_s, min(TIMEOUT_ROUND_TRIPS * rtt_s, TIMEOUT_S_MAX))
 
     def due_s(self, since_s: float, lan_s: float) -> float:
         """Return when an answer that is awaited since `since_s` is overdue."""
@@ -220,9 +228,9 @@ class Membership:
             unsynced_s=self._unsynced_s.pop(peer, 0.0),
             offset_ms=hello_offset_ms(event.ours, hello, now.wall_ms, event.rtt_s),
             least_offset_ms=hello.wall_ms - now.wall_ms,
+            least_rtt_s=min(event.kernel_rtt_s, event.rtt_s),
             least_answer_s=event.rtt_s,
         )
-        self.peers[peer].round_trip.add(min(event.kernel_rtt_s, event.rtt_s))
         if self.peers[peer].dialable:
             self.candidates.link_up(peer, event.address)
 

@@ -38,7 +38,7 @@ async def test_a_busy_peer_nearby_is_not_taken_for_a_far_one():
         await until(lambda: node.cluster.links, "the peer is linked")
 
         (peer,) = node.cluster.engine.membership.peers.values()
-        assert peer.round_trip.least_s < LOCAL_RTT_S_MAX < peer.least_answer_s
+        assert peer.least_rtt_s < LOCAL_RTT_S_MAX < peer.least_answer_s
 
 
 async def test_a_full_table_costs_the_address_with_the_most_handshakes():
