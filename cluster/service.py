@@ -419,11 +419,11 @@ class ClusterService:
         for batch in batches(self._replica.lookup(effect.digests)):
             frames = PushFrames(batch, effect.origin, effect.mesh)
             for link in filter(None, map(self.links.get, effect.peers)):
-                for frame in frames.for_link(is_idle=link.is_idle, compresses=self._compresses(link)):
-                    # If the queue of this peer is full, the engine announces the records instead.
-                    if not link.push(frame.data, len(frame.records), overtakes=frame.overtakes):
-                        digests = [record.digest for record in frame.records]
-                        self._inbox.append(io.OutboxFull(link.peer, digests, effect.origin))
+                compresses = link.outbox.compresses = self._compresses(link)
+                for frame in frames.for_link(is_idle=link.is_idle, compresses=compresses):
+                    if not link.push(frame.data, frame.digests, overtakes=frame.overtakes):
+                        overflow = io.OutboxFull(link.peer, frame.digests, effect.origin, frame.overtakes)
+                        self._inbox.append(overflow)
 
     def _compresses(self, link: Link) -> bool:
         peer = self.engine.membership.peers.get(link.peer)

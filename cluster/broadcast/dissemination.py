@@ -20,6 +20,7 @@ from cluster.broadcast.pull import GRAFT_S_START, Pull
 from cluster.broadcast.tier import Tier
 from cluster.broadcast.tree_tier import TREE_GRAFT_S, TreeTier
 from cluster.membership.member_list import MemberList
+from cluster.membership.peers import Peer
 from cluster.membership.topology import Topology
 from cluster.protocol.codec import split_digests
 from cluster.protocol.engine_io import Effect, Now, OutboxFull, RecordsReceived, Send, SendRecords, earliest
@@ -183,9 +184,12 @@ class Dissemination:
     def graft(self, peer: bytes, message: Graft) -> list[Effect]:
         return self._tree.grafted(peer, message)
 
-    def outbox_full(self, event: OutboxFull) -> list[Effect]:
-        """Degrade the push to an IHAVE for a slow peer."""
+    def outbox_full(self, event: OutboxFull, peer: Peer | None) -> list[Effect]:
+        """Degrade a push to an IHAVE, or leave it to the peer's sessions."""
         self.degraded_total += len(event.digests)
+        # On a slow link, the digests of a burst would hold up all records for minutes.
+        if peer is None or (peer.is_slow and not event.is_urgent):
+            return []
         return announce(event.peer, event.origin, event.digests)
 
     def link_up(self, peer: bytes) -> None:

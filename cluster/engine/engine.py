@@ -335,7 +335,7 @@ class Engine:
             case io.MessageReceived():
                 return self._message_received(event.peer, event.message, now)
             case io.OutboxFull():
-                return self._dissemination.outbox_full(event)
+                return self._dissemination.outbox_full(event, self.membership.peers.get(event.peer))
             case io.WaitStarted():
                 guessed = self.isolated or self._link_state.incomplete
                 return self.confirmations.ask(

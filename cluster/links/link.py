@@ -88,13 +88,13 @@ class Link:
             self._wake_writer()
         return queued
 
-    def push(self, frame: bytes, records: int, *, overtakes: bool = False) -> bool:
-        """Send an encoded `Push` of so many records. Return False if the outbox is full."""
+    def push(self, frame: bytes, digests: Sequence[bytes], *, overtakes: bool = False) -> bool:
+        """Send an encoded `Push` of these records. Return False if the outbox is full."""
         if self.is_idle:
             self._write_now(frame)
-        elif not self.outbox.push(frame, overtakes=overtakes):
+        elif not self.outbox.push(frame, digests, overtakes=overtakes):
             return False
-        self.window.pushed(records, len(frame))
+        self.window.pushed(len(digests), len(frame))
         return True
 
     def count_admitted(self, records: Sequence[WireRecord]) -> None:
@@ -211,7 +211,8 @@ class Link:
     # If a write stalls for `WRITE_TIMEOUT_S`, the link ends, because half a frame may be sent.
     async def _write(self) -> None:
         while self._bye is None or self._drain:
-            if not (self._unsent or self.outbox.queued_bytes) and self.outbox.gather():
+            may_gather = self.outbox.is_response_next or not self.outbox.queued_bytes
+            if may_gather and not self._unsent and self.outbox.gather():
                 await let_others_run()
                 continue
             self._unsent = self._unsent or self.connection.seal(self.outbox.next_write())

@@ -1,16 +1,21 @@
-"""The send queues of one link, in order of priority: control messages, tokens, entries of the registry,
-urgent pushes, other pushes, requested records, pages.
+"""The send queues of one link. A write has these parts, each of about one batch at most:
 
-A write has one batch of urgent pushes at most, and then one of the other records, so neither can starve.
+1. Control messages.
+2. Tokens, or else entries of the registry. No record is sent while any of them wait.
+3. Urgent pushes.
+4. Other pushes, and a *response* if they leave room for it. If not, the next write has the response in their
+   place. Responses are requested records and pages, in turn.
 
-All are bounded, so a slow peer costs little memory. Requested records are queued as digests, and read from
-the store only when they are sent.
+So an urgent record waits for one write, and no queue of records starves another.
+
+All queues are bounded, so a slow peer costs little memory. Requested records are queued as digests, and read
+from the store only when they are sent.
 """
 
 from collections import deque
 from collections.abc import Sequence
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 from cluster.protocol.codec import (
     BATCH_BYTES,
@@ -18,6 +23,8 @@ from cluster.protocol.codec import (
     compress,
     encode,
     encode_push,
+    is_compressed,
+    join_pushes,
     wire_record,
 )
 from cluster.protocol.messages import (
@@ -44,7 +51,10 @@ CONTROL_BYTES_MAX = 2 * 1024 * 1024
 # About 20,000 records of 200 bytes: half a second's work for the fastest node.
 PUSH_BYTES_MAX = 4 * 1024 * 1024
 
-# Urgent pushes may exceed that by so much, so that an outbox full of bulk still takes them.
+# Compressed, far more records fit into those bytes. The digests of so many take about 8 MB.
+PUSH_RECORDS_MAX = 65_536
+
+# Urgent pushes may exceed `PUSH_BYTES_MAX` by so much, so that an outbox full of bulk still takes them.
 URGENT_RESERVE_BYTES = 256 * 1024
 
 # Twice what a correct peer has outstanding (cluster/broadcast/pull.py). At 65,536, requests for absent
@@ -55,6 +65,11 @@ REQUESTS_MAX = 4_096
 LOOKUP_RECORDS = 64
 
 
+class _Push(NamedTuple):
+    frame: bytes
+    digests: Sequence[bytes]
+
+
 class Outbox:
     def __init__(self, replica: Replica, page_bytes: int = BATCH_BYTES) -> None:
         self._replica = replica
@@ -62,9 +77,10 @@ class Outbox:
         self._control: deque[bytes] = deque()
         self._control_bytes = 0
         self._entries: dict[str, dict[object, Any]] = {}  # by table and key, so no larger than the tables
-        self._pushes: deque[bytes] = deque()
-        self._urgent: deque[bytes] = deque()
+        self._pushes: deque[_Push] = deque()
+        self._urgent: deque[_Push] = deque()
         self._pushes_bytes = 0  # of both queues
+        self._waiting: set[bytes] = set()  # the digests in `_pushes`
         self._requested: dict[bytes, None] = {}  # used as a set that keeps the order
         self._found = _Batch()
         self._gone: list[bytes] = []  # requested, but not held
@@ -73,7 +89,9 @@ class Outbox:
         self._pages_sent: deque[bytes] = deque()
         self._pages_ahead = 0
         self._has_more_pages = False
-        self.compresses = False  # whether to compress requested records and pages
+        self._is_page_next = False  # whether requested records have just gone before a page
+        self.is_response_next = False  # whether the last write had no room for a response
+        self.compresses = False
 
     @property
     def queued_bytes(self) -> int:
@@ -92,20 +110,27 @@ class Outbox:
         self._control_bytes += len(frame)
         return True
 
-    def push(self, frame: bytes, *, overtakes: bool = False) -> bool:
-        """Queue an encoded `Push`. Return False if it does not fit."""
+    def push(self, frame: bytes, digests: Sequence[bytes] = (), *, overtakes: bool = False) -> bool:
+        """Queue an encoded `Push` of these records. Return False if it does not fit."""
         reserve_bytes = URGENT_RESERVE_BYTES if overtakes else 0
         if self._pushes_bytes + len(frame) > PUSH_BYTES_MAX + reserve_bytes:
             return False
-        queue = self._urgent if overtakes else self._pushes
-        queue.append(frame)
+        if overtakes:
+            self._urgent.append(_Push(frame, ()))
+        elif len(self._waiting) < PUSH_RECORDS_MAX:
+            self._pushes.append(_Push(frame, digests))
+            self._waiting.update(digests)
+        else:
+            return False
         self._pushes_bytes += len(frame)
         return True
 
     def serve(self, digests: Sequence[bytes]) -> None:
         """Queue requested records. Those beyond `REQUESTS_MAX` are ignored."""
         for digest in digests[: REQUESTS_MAX - len(self._requested)]:
-            self._requested[digest] = None
+            # A session also finds the records that wait as pushes. They would cross the link twice.
+            if digest not in self._waiting:
+                self._requested[digest] = None
 
     def serve_page(self, after: bytes, ahead: int = 0) -> None:
         """Answer a `Fetch`: go on with the running copy, or begin a new one."""
@@ -128,35 +153,58 @@ class Outbox:
         """Dequeue the bytes for one write."""
         parts: list[bytes] = []
         bytes_left = BATCH_BYTES
-        while self._control:
+        while self._control and bytes_left > 0:
             frame = self._control.popleft()
             self._control_bytes -= len(frame)
             bytes_left -= len(frame)
             parts.append(frame)
-            if bytes_left <= 0:
-                return b"".join(parts)
         # No record may pass a revocation: the peer would show it to the revoked token.
         if self._entries:
-            return b"".join([*parts, encode(self._next_entries())])
-        urgent = self._take_pushes(self._urgent, BATCH_BYTES, at_least_one=True)
-        others = self._take_pushes(self._pushes, bytes_left, at_least_one=bool(urgent) or not parts)
-        bytes_left -= sum(map(len, others))
-        # This can be slow, so the writer task first calls `gather` itself, and yields in between.
-        while self.gather() and not (parts or others):
-            pass
-        parts += urgent + others
-        if not self._pushes and bytes_left > BATCH_BYTES // 2:
-            parts += self._gathered()
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+            if bytes_left > 0:
+                parts.append(encode(self._next_entries()))
+            return b"".join(parts)
+        urgent = self._take_pushes(self._urgent, BATCH_BYTES)
+        if bytes_left > 0:
+            return b"".join(parts + urgent + self._take_others(bytes_left, has_control=bool(parts)))
+        return b"".join(parts + urgent)
 
-    def _take_pushes(self, queue: deque[bytes], bytes_left: int, *, at_least_one: bool) -> list[bytes]:
-        frames: list[bytes] = []
-        while queue and (len(queue[0]) <= bytes_left or (at_least_one and not frames)):
-            frame = queue.popleft()
-            self._pushes_bytes -= len(frame)
-            bytes_left -= len(frame)
-            frames.append(frame)
+    def _take_others(self, bytes_left: int, *, has_control: bool) -> list[bytes]:
+        """Take ordinary pushes, a response, or both."""
+        # Gathering can be slow, so the writer task first calls `gather` itself, and yields in between.
+        if self.is_response_next:
+            self.is_response_next = False
+            while self.gather():
+                pass
+            if response := self._gathered():
+                return response
+        pushes = self._take_pushes(self._pushes, bytes_left)
+        if self._pushes or bytes_left - sum(map(len, pushes)) <= BATCH_BYTES // 2:
+            self.is_response_next = self._has_requests or self._page is not None
+            return pushes
+        while self.gather() and not (has_control or pushes):
+            pass
+        return pushes + self._gathered()
+
+    def _take_pushes(self, queue: deque[_Push], bytes_left: int) -> list[bytes]:
+        """Take the first frame, and those that fit behind it. A compressed one is a batch of its own."""
+        if not queue:
+            return []
+        frames = [self._pop(queue)]
+        if is_compressed(frames[0]):
+            return frames
+        bytes_left -= len(frames[0])
+        while queue and len(queue[0].frame) <= bytes_left and not is_compressed(queue[0].frame):
+            frames.append(self._pop(queue))
+            bytes_left -= len(frames[-1])
+        if self.compresses:
+            return [compress(frame) for frame in join_pushes(frames)]
         return frames
+
+    def _pop(self, queue: deque[_Push]) -> bytes:
+        push = queue.popleft()
+        self._pushes_bytes -= len(push.frame)
+        self._waiting.difference_update(push.digests)
+        return push.frame
 
     def _next_entries(self) -> Message:
         if TOKENS_FEATURE in self._entries:
@@ -175,17 +223,26 @@ class Outbox:
         """Read a few more records for the next response. Return whether more are needed."""
         if not self._gathering:
             return False
-        if self._requested:
+        if page := self._due_page:
+            page.gather(self._replica)
+        else:
             self._gather_requested()
-        elif self._page is not None:
-            self._page.gather(self._replica)
         return self._gathering
 
     @property
+    def _has_requests(self) -> bool:
+        return bool(self._requested or self._found.records or self._gone)
+
+    @property
+    def _due_page(self) -> "_Page | None":
+        """The page, if it is the next response."""
+        return self._page if self._is_page_next or not self._has_requests else None
+
+    @property
     def _gathering(self) -> bool:
-        if self._requested:
-            return not self._found.full and len(self._gone) < REQUESTS_MAX
-        return not (self._found.records or self._gone) and self._page is not None and not self._page.complete
+        if page := self._due_page:
+            return not page.complete
+        return bool(self._requested) and not self._found.full and len(self._gone) < REQUESTS_MAX
 
     def _gather_requested(self) -> None:
         digests = list(islice(self._requested, LOOKUP_RECORDS))
@@ -206,18 +263,21 @@ class Outbox:
         """Take the frames of the next response, if it is complete."""
         if self._gathering:
             return []
-        if self._gone:
-            gone, self._gone = self._gone, []
-            return [encode(Gone(b"".join(gone))), *self._gathered()]
-        if self._found.records:
-            found, self._found = self._found, _Batch()
-            frame = encode_push(found.records)
-        elif self._page is not None:
-            page, self._page = self._page.message(), None
+        if due := self._due_page:
+            page = due.message()
+            self._page = None
+            self._is_page_next = False
             self._pages_sent.append(page.last)
             self._has_more_pages = page.more
             self._plan_page()
             frame = encode(page)
+        elif self._gone:
+            gone, self._gone = self._gone, []
+            return [encode(Gone(b"".join(gone))), *self._gathered()]
+        elif self._found.records:
+            found, self._found = self._found, _Batch()
+            self._is_page_next = self._page is not None
+            frame = encode_push(found.records)
         else:
             return []
         return [compress(frame) if self.compresses else frame]

@@ -7,10 +7,14 @@ from cluster.protocol.codec import compress, encode_push
 from validator import Record
 from validator.special import is_urgent
 
+# A frame that must wait is compressed at once from this size on, so that the outbox holds more records. A
+# shorter one is left to the outbox, which compresses it together with others.
+COMPRESSED_ALONE_BYTES_MIN = 16 * 1024
+
 
 class PushFrame(NamedTuple):
     data: bytes
-    records: Sequence[Record]
+    digests: Sequence[bytes]
     overtakes: bool
 
 
@@ -31,7 +35,9 @@ class PushFrames:
             frames = self._forms[form] = []
             for records, overtakes in parts:
                 data = encode_push(records, self._origin, self._mesh)
-                frames.append(PushFrame(compress(data) if compresses else data, records, overtakes))
+                if compresses and (is_idle or len(data) >= COMPRESSED_ALONE_BYTES_MIN):
+                    data = compress(data)
+                frames.append(PushFrame(data, [record.digest for record in records], overtakes))
         return self._forms[form]
 
     def _by_urgency(self) -> list[tuple[Sequence[Record], bool]]:

@@ -104,6 +104,11 @@ def compress(frame: bytes) -> bytes:
     return _HEADER.pack(len(body) + 2, number, flags | COMPRESSED) + body
 
 
+def is_compressed(frame: bytes) -> bool:
+    _, _, flags = _HEADER.unpack_from(frame)
+    return bool(flags & COMPRESSED)
+
+
 def _decompress(body: memoryview) -> bytes:
     bytes_max = FRAME_BYTES_MAX - 2  # without type and flags
     stream = zlib.decompressobj()
@@ -268,3 +273,17 @@ def encode_push(records: Sequence[Record], origin: bytes = b"", mesh: int = 0) -
     if ExtendedRecord in map(type, records) and any(r.cut_ms or r.is_tombstone for r in records):
         mesh = 0
     return encode(m.Push([wire_record(r) for r in records], origin, mesh))
+
+
+def join_pushes(frames: Sequence[bytes]) -> list[bytes]:
+    """Join uncompressed frames of `Push` into one for each origin, whose records keep their order."""
+    by_origin: dict[bytes, list[m.Push]] = {}
+    for frame in frames:
+        push = msgspec.msgpack.decode(frame[_HEADER.size :], type=m.Push)
+        by_origin.setdefault(push.origin, []).append(push)
+    joined = []
+    for origin, pushes in by_origin.items():
+        meshes = {push.mesh for push in pushes}
+        mesh = meshes.pop() if len(meshes) == 1 else 0
+        joined.append(encode(m.Push([record for push in pushes for record in push.records], origin, mesh)))
+    return joined

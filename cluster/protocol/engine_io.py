@@ -82,6 +82,7 @@ class OutboxFull(Struct, frozen=True):
     peer: bytes
     digests: Sequence[bytes]
     origin: bytes
+    is_urgent: bool = False
 
 
 class BeaconReceived(Struct, frozen=True):

@@ -402,7 +402,6 @@ class Host(StoreReplica):
                 link = self._link(peer, "a push")
                 is_idle = not (link.is_full or link.outbox.queued_bytes)
                 for frame in frames.for_link(is_idle=is_idle, compresses=link.outbox.compresses):
-                    if not link.outbox.push(frame.data, overtakes=frame.overtakes):
-                        self.world.totals["degraded"] += len(frame.records)
-                        digests = [record.digest for record in frame.records]
-                        self._inbox.append(io.OutboxFull(peer, digests, effect.origin))
+                    if not link.outbox.push(frame.data, frame.digests, overtakes=frame.overtakes):
+                        self.world.totals["degraded"] += len(frame.digests)
+                        self._inbox.append(io.OutboxFull(peer, frame.digests, effect.origin, frame.overtakes))

@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from cluster.links.frames import FRAMES_MAX
+from cluster.links.outbox import Outbox
 from cluster.links.pushes import PushFrames
 from cluster.protocol.codec import (
     COMPRESSED,
@@ -20,7 +21,7 @@ from cluster.protocol.codec import (
     encode_push,
 )
 from cluster.protocol.messages import ZLIB_FEATURE, Fetch, Gone, Page, Push, Want, WireRecord
-from tests.cluster.links.fakes import record
+from tests.cluster.links.fakes import FakeReplica, record
 from tests.cluster.peer import ScriptedPeer, config, running, until
 from validator import RAW_BYTES_MAX, sign
 
@@ -63,11 +64,29 @@ def test_a_frame_never_grows():
 
 @pytest.mark.parametrize("is_idle", [True, False])
 def test_a_batch_for_many_links_is_compressed_only_for_those_that_take_it(is_idle):
-    frames = PushFrames([record(1, 5_000)], b"", 0)
+    batch = [record(1, 50_000)]
+    plain = encode_push(batch)
+    frames = PushFrames(batch, b"", 0)
 
     for compresses in (True, False, True):
         [frame] = frames.for_link(is_idle=is_idle, compresses=compresses)
-        assert frame.data == (compress(PLAIN) if compresses else PLAIN)
+        assert frame.data == (compress(plain) if compresses else plain)
+
+
+def test_waiting_pushes_are_compressed_together_for_each_origin():
+    """A receiver may trust the mesh's checksum only if it holds for all records of the frame."""
+    first, second = b"a" * 16, b"b" * 16
+    outbox = Outbox(FakeReplica([]))
+    outbox.compresses = True
+    for number, (origin, mesh) in enumerate([(first, 7), (second, 7), (first, 7), (second, 8)]):
+        [frame] = PushFrames([record(number, 1_000)], origin, mesh).for_link(is_idle=False, compresses=True)
+        outbox.push(frame.data)
+    written = outbox.next_write()
+
+    pushes = [(push.origin, push.mesh, [int(r.id) for r in push.records]) for push in reader().feed(written)]
+    assert pushes == [(first, 7, [0, 2]), (second, 0, [1, 3])]
+    assert len(written) < 1_000
+    assert outbox.queued_bytes == 0
 
 
 def test_a_bomb_is_not_unpacked_whole():

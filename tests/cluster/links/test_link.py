@@ -242,7 +242,7 @@ async def test_a_push_that_does_not_fit_into_a_write_is_sent_next(
         nursery.start_soon(link.run, ignore)
         await trio.testing.wait_all_tasks_blocked()
         link.send(Confirm(bytes(16), 1, bytes(32), 0))
-        link.push(encode(push), 1)
+        link.push(encode(push), [bytes(32)])
         their_stream = trio.SocketStream(trio.socket.from_stdlib_socket(theirs))
         with trio.move_on_after(30):
             while len(heard) < 2:

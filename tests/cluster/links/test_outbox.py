@@ -2,7 +2,14 @@
 
 import pytest
 
-from cluster.links.outbox import CONTROL_BYTES_MAX, LOOKUP_RECORDS, PUSH_BYTES_MAX, REQUESTS_MAX, Outbox
+from cluster.links.outbox import (
+    CONTROL_BYTES_MAX,
+    LOOKUP_RECORDS,
+    PUSH_BYTES_MAX,
+    PUSH_RECORDS_MAX,
+    REQUESTS_MAX,
+    Outbox,
+)
 from cluster.protocol.codec import FrameReader, encode, encode_push
 from cluster.protocol.messages import (
     PAGES_AHEAD_MAX,
@@ -217,6 +224,46 @@ def test_a_flood_of_urgent_pushes_is_bounded_and_starves_nothing() -> None:
 
     assert not all(outbox.push(urgent, overtakes=True) for _ in range(100))
     assert numbers(drain(outbox))[:4] == [0, 1, 0, 2]
+
+
+def test_a_record_is_not_served_while_it_waits_as_a_push() -> None:
+    waiting = record(1)
+    outbox = Outbox(FakeReplica([waiting]))
+    outbox.push(encode_push([waiting]), [waiting.digest])
+    for _ in range(2):
+        outbox.serve([waiting.digest])
+        assert numbers(drain(outbox)) == [1]
+
+
+def test_the_waiting_records_are_bounded_however_well_they_compress() -> None:
+    outbox = Outbox(FakeReplica([]))
+    frame = encode_push([record(1)])
+    assert outbox.push(frame, [n.to_bytes(32) for n in range(PUSH_RECORDS_MAX)])
+    assert not outbox.push(frame, [record(1).digest])
+    assert outbox.push(frame, [record(1).digest], overtakes=True)
+
+
+def test_pushes_requested_records_and_pages_take_turns() -> None:
+    records = [record(n, 60_000) for n in range(10)]
+    outbox = Outbox(FakeReplica(records))
+    for _ in range(10):
+        outbox.push(encode_push([record(99, 60_000)]))
+    outbox.serve([r.digest for r in records[5:]])
+    outbox.serve_page(b"", ahead=4)
+
+    assert numbers(drain(outbox))[:8] == [99, 5, 99, 0, 99, 6, 99, 1]
+
+
+@pytest.mark.parametrize(("is_revoking", "place"), [(False, 1), (True, 11)])
+def test_an_urgent_push_passes_a_flood_of_digests_unless_a_table_waits(is_revoking, place) -> None:
+    outbox = Outbox(FakeReplica([]))
+    for _ in range(10):
+        outbox.send(IHave(b"", bytes(32 * 2_048)))
+    if is_revoking:
+        outbox.serve_entries(TOKENS_FEATURE, [])
+    outbox.push(encode_push([record(1)]), overtakes=True)
+
+    assert [type(message) for message in drain(outbox)].index(Push) == place
 
 
 def test_pages_go_ahead_of_the_requests_once_each() -> None:
