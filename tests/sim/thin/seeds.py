@@ -24,7 +24,7 @@ class Run:
             rng.choice((20, 150, 700, 1600, 3000)),
             rng.choice((1, 2, 3, 6)),
         )
-        self.sites = Sites(*link, seed=seed, watch=watch)
+        self.sites = Sites(*link, seed=seed, watch=watch, compresses=seed % 2 == 1)
         self.world = self.sites.world
         self.world.note(f"kbit/s, round trip in ms, queue in s: {link}")
         for site in ("vps", "shop"):

@@ -142,9 +142,9 @@ class Sites:
         """Post the records on `busy`, and a single one on `quiet` after `every` of them."""
         for start in range(0, len(records), every):
             busy.post(records[start : start + every])
-            self.world.run(0.01)
+            self.world.run(every / 500)
             quiet.post(self.texts(1))
-            self.world.run(0.01)
+            self.world.run(every / 500)
 
     # --- the link ---------------------------------------------------------------------------------------
 

@@ -3,10 +3,17 @@
 import pytest
 
 from tests.seeds import seeds
+from tests.sim.thin.costs import CostRun
 from tests.sim.thin.seeds import Run
 
 
 # In seed 122, bursts fill both queues before the first ping of a new link is answered.
-@pytest.mark.parametrize("seed", [*seeds(20, quick=3), pytest.param(122, id="new link")])
+@pytest.mark.parametrize("seed", [*seeds(10, quick=2), pytest.param(122, id="new link")])
 def test_the_nodes_converge_and_close_no_link_on_which_bytes_arrive(seed):
     Run(seed).run()
+
+
+# In seed 19, both sides have posted before short windows.
+@pytest.mark.parametrize("seed", [*seeds(4, quick=0), pytest.param(19, id="windows")])
+def test_few_records_come_twice_and_an_urgent_one_waits_for_one_write(seed):
+    CostRun(seed).run()

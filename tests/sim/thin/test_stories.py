@@ -5,8 +5,8 @@ import pytest
 from tests.sim.thin.sites import Sites
 
 
-def linked(*link):
-    sites = Sites(*link)
+def linked(*link, compresses=False):
+    sites = Sites(*link, compresses=compresses)
     vps = sites.start("vps")
     shop = sites.start("shop")
     sites.await_links(20)
@@ -83,19 +83,17 @@ def test_each_window_brings_new_records(restarted, count, length):
     """A window has room for about a quarter of the records."""
     sites, vps, shop = linked(64, 150, 1)
     sites.pause()
-    shop.post(sites.texts(count, length))
-    sites.world.run(1)
-    vps.post(sites.texts(5))
+    sites.post_on_both(shop, vps, sites.texts(count, length), every=count // 10)
 
-    while len(vps) < count + 5:
+    while len(vps) < count + 10:
         before = len(vps)
         sites.window(30)
-        assert len(vps) >= min(before + count // 10, count + 5)
+        assert len(vps) >= min(before + count // 10, count + 10)
         if restarted == "vps":
             vps = sites.restart(vps)
         elif restarted == "shop":
             shop = sites.restart(shop)
-    assert len(shop) == count + 5
+    assert len(shop) == count + 10
 
 
 @pytest.mark.parametrize("link", [(256, 150, 1), (64, 700, 2)], ids=str)
@@ -209,3 +207,116 @@ def test_a_catch_up_fills_the_link_and_a_fresh_post_overtakes_it(link):
     capacity_bytes = (sites.world.now_s - start_s) * sites.downlink.bytes_per_s
     assert sites.downlink.carried_bytes >= 0.7 * capacity_bytes
     assert sites.duplicates <= 50
+
+
+def test_a_backlog_behind_a_shared_history_is_copied_and_not_listed():
+    sites, vps, shop = linked(2000, 700, 1)
+    sites.share(sites.texts(3_100, 20))
+    sites.pause()
+    sites.post_on_both(shop, vps, sites.texts(3_000, 20), every=150)
+    sites.heal()
+
+    sites.converge(30)
+    assert vps.engine.totals()["asked_total"] < 500
+
+
+def test_single_posts_that_wait_are_compressed_together():
+    """Uncompressed, they are over twice what the link carries."""
+    sites, _, shop = linked(64, 150, 1, compresses=True)
+    for sale in sites.sales(800):
+        shop.post([sale])
+        sites.world.run(1 / 80)
+    sites.converge(8)
+
+
+def test_of_a_slow_links_overflow_only_urgent_records_are_announced(monkeypatch):
+    monkeypatch.setattr("cluster.links.outbox.PUSH_BYTES_MAX", 200_000)
+    monkeypatch.setattr("cluster.links.outbox.URGENT_RESERVE_BYTES", 0)
+    sites, vps, shop = linked(128, 150, 1)
+    shop.post(sites.texts(1_500))
+    (alert,) = shop.post(sites.texts(1, 60_000, priority="5"))
+
+    assert sites.world.run_until(lambda: vps.engine.totals()["asked_total"], 10)
+    assert vps.engine.totals()["missing"] == 1
+    assert arrives(vps, alert, 15)
+    sites.converge(90)
+
+
+@pytest.mark.parametrize("compresses", [True, False])
+def test_more_pushes_than_the_link_carries_do_not_starve_a_catch_up(compresses):
+    sites, vps, shop = linked(128, 150, 1, compresses=compresses)
+    sites.pause()
+    backlog = shop.post(sites.texts(20, 13_000))
+    sites.heal()
+    for _ in range(100):
+        shop.post(sites.texts(1, 13_000))
+        sites.world.run(0.5)
+    assert all(map(vps.has, backlog))
+
+
+@pytest.mark.parametrize("servers", [1, 2])
+def test_shops_on_separate_links_catch_up_side_by_side(servers):
+    sites = Sites(2000, 1600, 1)
+    vps, *_ = [sites.start("vps") for _ in range(servers)]
+    shops = [sites.start(f"shop {number}") for number in range(6)]
+    sites.cut()
+    sites.share(sites.texts(1))
+    backlogs = [shop.post(sites.texts(40)) for shop in shops]
+    sites.heal()
+    sites.await_links(30)
+
+    # New links wait for 6 s, and a catch-up takes three round trips.
+    assert sites.world.run_until(lambda: len(vps) > sum(map(len, backlogs)), 14)
+
+
+def test_an_empty_server_copies_the_history_from_one_shop():
+    sites = Sites(128, 150, 1)
+    vps = sites.start("vps")
+    first, second = sites.start("shop"), sites.start("kiosk")
+    second.store.add_many(first.store_unannounced(sites.texts(100, 5_000)), second.now().wall_ms)
+
+    assert sites.world.run_until(lambda: vps.engine.ready and len(vps) == 100, 60)
+    assert sites.duplicates == 0
+
+
+@pytest.fixture
+def proxied(monkeypatch):
+    """Let all connections pass through a local proxy that buffers 2 MiB."""
+    monkeypatch.setattr("tests.sim.wire.UNSENT_BYTES", 2 << 20)
+    monkeypatch.setattr("tests.sim.wire.SOCKET_BYTES", 2 << 20)
+    monkeypatch.setattr("tests.sim.wire.Endpoint.kernel_rtt_s", 0.0001)
+
+
+def test_pages_do_not_pile_up_in_a_proxy(proxied):
+    sites, vps, shop = linked(128, 150, 1)
+    sites.pause()
+    shop.post(sites.texts(200, 5_000))
+    sites.heal()
+    sites.world.run(20)
+
+    (alert,) = shop.post(sites.texts(1, priority="5"))
+    assert arrives(vps, alert, 10)
+    assert 0 < len(vps) < 200
+
+
+def test_a_far_link_through_a_proxy_outlasts_a_stall(proxied):
+    sites, vps, shop = linked(128, 150, 1)
+    links = dict(vps.links), dict(shop.links)
+    sites.cut()
+    sites.world.run(8)
+    assert (vps.links, shop.links) == links
+
+
+def test_a_past_stall_does_not_delay_the_notice_of_a_pulled_plug_on_a_lan():
+    sites, vps, shop = linked(1_000_000, 1, 1)
+    pinger, other = sorted((vps, shop), key=lambda host: host.node_id)
+    peer = pinger.engine.membership.peers[other.node_id]
+    sites.world.run_until(lambda: peer.open_pings, 5)
+    sites.cut()
+    sites.world.run(3.5)
+    sites.heal()
+    sites.world.run(6)
+
+    assert pinger.engine.membership.peers[other.node_id] is peer
+    sites.cut()
+    assert sites.world.run_until(lambda: not pinger.links, 6.5)
