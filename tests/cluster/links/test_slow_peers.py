@@ -5,7 +5,7 @@ import socket
 import pytest
 import trio
 
-from cluster.protocol.messages import PAGES_AHEAD_FEATURE, PAGES_AHEAD_MAX, Fetch, Page, Push
+from cluster.protocol.messages import PAGES_AHEAD_FEATURE, Fetch, Page, Push
 from tests.cluster.peer import ScriptedPeer, config, running, until
 
 
@@ -53,7 +53,7 @@ async def test_one_request_brings_the_pages_ahead():
         assert [(await next_of(peer, Page)).more for _ in range(3)] == [True, True, False]
 
 
-@pytest.mark.parametrize(("features", "ahead"), [([PAGES_AHEAD_FEATURE], PAGES_AHEAD_MAX), ([], 0)])
+@pytest.mark.parametrize(("features", "ahead"), [([PAGES_AHEAD_FEATURE], 1), ([], 0)])
 async def test_pages_ahead_are_requested_only_from_a_peer_that_names_the_feature(features, ahead):
     async with running(config()) as node:
         peer = await ScriptedPeer.connect(node)
