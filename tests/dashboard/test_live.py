@@ -55,7 +55,7 @@ def test_a_page_goes_on_after_its_node_came_back_without_loss_or_doubles(
     node.kill()
     expect(tab.page.locator("#health-words")).to_contain_text("No connection")
     map_node = onlooker.page.locator("#map .node", has_text="cedar")
-    expect(map_node).to_have_attribute("aria-label", "cedar: cannot be reached")
+    expect(map_node).to_have_attribute("aria-label", re.compile(r"^cedar: lost, .*cannot be reached$"))
     other.post("meanwhile", "again/2")
     node.start().wait_ready()
     tab.wait_rows("again/", 2)
@@ -66,7 +66,7 @@ def test_a_page_goes_on_after_its_node_came_back_without_loss_or_doubles(
     ids = tab.page.locator(".row .id").all_inner_texts()
     assert len(ids) == len(set(ids)) == len(node.listing())
     assert tab.page.evaluate("window.notReloaded") is True
-    expect(map_node).to_have_attribute("aria-label", "cedar: up")
+    expect(map_node).to_have_attribute("aria-label", re.compile(r"^cedar: .*, up$"))
     onlooker.page.wait_for_function("() => document.getElementById('health').dataset.state === 'up'")
 
 

@@ -50,20 +50,20 @@ def test_up_to_32_nodes_stand_in_a_ring_and_more_in_a_grid(demo: Cluster, open_t
     assert _draw(tab, 32, "up") == [1, 31, 32, "node 31: up"]
     assert _draw(tab, 33, "up") == [0, 0, 33, "node 32: up"]
     assert _draw(tab, 200, "member") == [0, 0, 200, "node 199: up, not connected to this node"]
-    assert _draw(tab, 5, "lost") == [1, 0, 5, "node 4: cannot be reached"]
+    assert _draw(tab, 5, "lost") == [1, 0, 5, "node 4: lost, cannot be reached"]
 
 
 def test_a_node_that_is_stopped_is_no_fault_and_comes_back(demo: Cluster, open_tab: OpenTab) -> None:
     tab, node = open_tab(demo.nodes[0]), demo.nodes[1]
     mark = tab.page.locator("#map .node", has_text="birch")
-    expect(mark).to_have_attribute("aria-label", "birch: up")
+    expect(mark).to_have_attribute("aria-label", re.compile(r"^birch: .*, up$"))
     node.signal(signal.SIGTERM)
-    expect(mark).to_have_attribute("aria-label", re.compile(r"birch: stopped \d+ s ago"))
+    expect(mark).to_have_attribute("aria-label", re.compile(r"birch: .*stopped \d+ s ago"))
     expect(tab.page.locator("#fact-peers")).to_have_text("1/1")
     expect(tab.page.locator("#health")).to_have_attribute("data-state", "up")
     node.kill()  # the process has ended already; this only waits for it
     node.start().wait_ready()
-    expect(mark).to_have_attribute("aria-label", "birch: up")
+    expect(mark).to_have_attribute("aria-label", re.compile(r"^birch: .*, up$"))
 
 
 def test_a_home_shows_the_nodes_behind_the_server_and_its_own_isolation(open_tab):
@@ -114,9 +114,12 @@ def test_the_page_opens_on_the_cluster_until_there_is_a_check(open_tab):
         page = tab.page
         page.set_viewport_size({"width": 1366, "height": 768})
         counts = page.locator("#map .count")
-        expect(page.locator("#line")).to_have_text("2 nodes hold the same records")
+        expect(page.locator("#line")).to_have_text("2 nodes are in sync")
         subprocess.run(shlex.split(page.text_content("#step-post-line")), check=True)
         expect(counts).to_have_text(["1 record", "1 record"])
+        mark = page.get_by_role("button", name="amber: this node, 1 record", exact=True)
+        expect(mark).to_have_text("amber this node 1 record")
+        expect(page.locator("#steps a[href='/docs']")).to_be_visible()
         expect(page.locator("#step-list-line")).to_have_text(f"curl -X POST {birch.url}/listAllRecentData")
 
         tab.post("with a receipt")
@@ -125,7 +128,7 @@ def test_the_page_opens_on_the_cluster_until_there_is_a_check(open_tab):
             expect(page.locator(part)).to_be_in_viewport(ratio=0.99)
 
         birch.kill()
-        expect(page.locator("#line")).not_to_contain_text("the same records")
+        expect(page.locator("#line")).not_to_contain_text("in sync")
         assert "birch is lost" in tab.post("missed")
         expect(counts).to_have_text(["3 records", "had 2"])
         birch.start().wait_ready()

@@ -50,7 +50,7 @@ def test_everything_can_be_done_with_the_keyboard_alone(demo: Cluster, open_tab:
     tab.wait_rows("keys/1", 1)
     tab.page.focus("#theme")
     _tab_to(tab, "#show-map")
-    _tab_to(tab, "#map .node[aria-label='birch: up']")
+    _tab_to(tab, "#map .node[aria-label^='birch: '][aria-label$=' up']")
     keyboard.press("Enter")
     expect(tab.page.locator("#card")).to_contain_text("Round trip")
     keyboard.press("Space")

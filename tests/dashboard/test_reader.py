@@ -29,11 +29,12 @@ def test_a_phone_shows_records_first_and_remembers_what_was_read(browser):
             node.ask("POST", "/alerts", f"disk {n}", title="Disk")
         for n in range(3):
             node.ask("PUT", "/v1/series/home/temp", str(n))
-        node.post("hello", "chat/1")
+        node.post("hello", "chat/01mav0p2q7x4ax0z62vjj799g1")
         tab = Tab(page := context.new_page(), node.url).open()
-        unread(page, All=10, alerts=8, chat=1, home=1)
+        unread(page, alerts=8, chat=1, home=1)
         has(page, "#feed-count", "10 shown")
         has(page, "#fact-records", "10")
+        assert page.locator(".row-foot", has_text="chat/").bounding_box()["height"] < 2 * 24  # one line
 
         page.goto(f"{node.url}/alerts")
         has(page, ".row .topic", ["alerts"] * 8)
@@ -42,12 +43,12 @@ def test_a_phone_shows_records_first_and_remembers_what_was_read(browser):
         assert page.locator(".row").first.bounding_box()["y"] - warnings < 170
         expect(page.locator(".row").nth(4)).to_be_in_viewport()
         assert re.match(r"alerts\s+posted here\s.*Disk\s+disk 7\s+alerts/", page.inner_text(".row"), re.S)
-        unread(page, All=2, chat=1, home=1)
+        unread(page, chat=1, home=1)
         page.get_by_role("link", name="All").press("Enter")
         node.post("new", "alerts/new")
-        unread(page, All=3, alerts=1, chat=1, home=1)
+        unread(page, alerts=1, chat=1, home=1)
         page.reload()
-        unread(page, All=3, alerts=1, chat=1, home=1)
+        unread(page, alerts=1, chat=1, home=1)
 
         views = {"Status": "#checks", "Post": "#post", "Files": "#files", "Cluster": "#map"}
         for scheme, (name, panel) in zip(["light", "dark"] * 2, views.items(), strict=True):

@@ -1,7 +1,7 @@
 // The line that says whether everything is fine, in the header and in the tab's title and icon, and the
 // warnings below it.
 // The node words the line. Without its answer the state is unknown, whatever it said last.
-// While all is fine on a page that opens on the cluster, the line says whether the nodes hold the same records.
+// While all is fine on a page that opens on the cluster, the line says whether the nodes are in sync.
 
 import { $ } from "./dom.js";
 import { visible } from "./format.js";

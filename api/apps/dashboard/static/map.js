@@ -125,7 +125,8 @@ export class Map {
         count: make("text", { class: "count" }),
         note: make("text", { class: "note" }),
       };
-      group.append(mark.halo, mark.shape, mark.name, mark.state, mark.count, mark.note);
+      // The spaces are not drawn. They keep the words apart for tools that read the text.
+      group.append(mark.halo, mark.shape, mark.name, " ", mark.state, " ", mark.count, " ", mark.note);
       group.addEventListener("click", () => this.onChoose(node.key));
       group.addEventListener("keydown", (event) => {
         if (event.key !== "Enter" && event.key !== " ") return;
@@ -140,8 +141,6 @@ export class Map {
     mark.group.dataset.state = node.state;
     set(mark.group, {
       transform: `translate(${x.toFixed(1)} ${y.toFixed(1)}) scale(${scale.toFixed(2)})`,
-      "aria-label": `${node.name}: ${stateWords(node)}`,
-      "aria-description": held(node),
       "aria-pressed": String(node.key === chosen),
     });
     set(mark.shape, { d: SHAPES[node.state] ?? SHAPES.member });
@@ -159,6 +158,9 @@ export class Map {
     const note = node.note && !this.crowded ? [node.note] : [];
     if (anchor === "middle") label(mark.note, note, 20, 4, "start");
     else label(mark.note, note, tx, ty, anchor);
+    // Voice control finds a button by its visible words, so the label has them in their order (WCAG 2.5.3).
+    const words = new Set([...texts.state, held(node), ...note, stateWords(node)].filter(Boolean));
+    set(mark.group, { "aria-label": `${node.name}: ${[...words].join(", ")}` });
   }
 
   #links(nodes) {

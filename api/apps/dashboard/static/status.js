@@ -206,7 +206,7 @@ function replication(node, nodes) {
   if (silent) return ["up", `${CONNECTED}${node.members} nodes, ${silent} silent`];
   if (nodes.some(({ state, in_sync: same }) => state === "up" && same === null))
     return ["up", `${CONNECTED}${node.members} nodes, comparing their records`];
-  return ["up", `${CONNECTED}${node.members} nodes hold the same records`];
+  return ["up", `${CONNECTED}${node.members} nodes are in sync`];
 }
 
 /** Make the control characters in the texts of a peer visible. */

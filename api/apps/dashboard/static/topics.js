@@ -104,12 +104,8 @@ export class Topics {
       const unread = this.#unread(topic);
       return { ...topic, unread, atLeast: unread === KEYS_MAX && topic.records > KEYS_MAX };
     });
-    const all = {
-      prefix: "",
-      records: this.total ?? 0,
-      unread: counted.reduce((sum, { unread }) => sum + unread, 0),
-      atLeast: this.more || counted.some(({ atLeast }) => atLeast),
-    };
+    // "All" has no badge, because it would be read as the number of records.
+    const all = { prefix: "", records: this.total ?? 0, unread: 0, atLeast: false };
     const shown = [all, ...counted.filter(({ prefix }) => prefix)];
     const prefixes = new Set(shown.map(({ prefix }) => prefix));
     for (const [prefix, item] of this.items) {
@@ -130,7 +126,7 @@ export class Topics {
       badge.hidden = !unread;
       badge.firstChild.textContent = `${count(unread)}${atLeast ? "+" : ""}`;
     });
-    $("topics-read").hidden = !all.unread;
+    $("topics-read").hidden = !shown.some(({ unread }) => unread);
     $("topics-note").textContent = this.more ? "Only the latest topics are listed." : "";
   }
 
