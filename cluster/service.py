@@ -71,6 +71,9 @@ _log = Logger("dayfly.cluster")
 LEAVING = "the node is shutting down"
 # For a stopping node to drain its links and send `Bye`.
 GOODBYE_S_MAX = 2.0
+# Before that, for a peer to agree on the latest posts, and between two pings that ask for it.
+AGREEMENT_S_MAX = 1.25
+AGREEMENT_PAUSE_S = 0.05
 
 # A later deadline moves the timer only if that would fire within this time, which saves a reset per record.
 POSTPONE_S = 0.15
@@ -98,6 +101,7 @@ class ClusterService:
         self._clock = clock
         self._incarnation = clock().wall_ms
         self.engine = Engine(node_id, config.engine, replica, Random(node_id))
+        self.unsent = self.engine.unsent
         self._replica = MemberOverlay(replica, self.engine.members, clock)
         self.links: dict[bytes, Link] = {}
         self.on_link_up: Callable[[], None] = lambda: None
@@ -306,6 +310,7 @@ class ClusterService:
             await nursery.start(self.registry.run)
             task_status.started()
             await self._bus.closed.wait()
+            await self._compare_latest_posts()
             self._posts.send()
             self.is_leaving = True  # from now on no link is opened or accepted
             self.feed(io.Stopping())
@@ -326,6 +331,19 @@ class ClusterService:
                     await self._link_over.wait()
             nursery.cancel_scope.cancel()
         self.finished.set()
+
+    async def _compare_latest_posts(self) -> None:
+        """Let both ends of each link learn that their latest posts have arrived.
+
+        Ordinary pings leave those out, so after a long stop they would be reported as lost.
+        """
+        unsent = self.unsent
+        with trio.move_on_after(AGREEMENT_S_MAX):
+            while self.links and unsent.first_ms:
+                self.feed(io.Probe(list(self.links), (), until_ms=unsent.last_ms + 1))
+                await trio.sleep(AGREEMENT_PAUSE_S)
+        if self.engine.machines.has_others:
+            self.feed(io.Probe(list(self.links), (), until_ms=self._clock().wall_ms))
 
     async def _timer(self) -> None:
         while True:

@@ -34,11 +34,13 @@ from node.data.saved_name import name_of_host, saved_name
 from node.data.saved_peers import SavedPeers
 from node.data.saved_registry import SavedRegistry
 from node.data.saved_tokens import SavedTokens
+from node.data.saved_unsent import SavedUnsent
 from node.names.new_name import new_name
 from node.process.clock import system_clock, wall_clock_of
 from node.process.loop_lag import LoopLag
 from node.replication.conflict_log import ConflictLog
 from node.replication.replica import StoreReplica
+from node.replication.unsent_posts import UnsentPosts
 from node.replication.waiting import Waiters
 from node.schema.node import JournalView
 from node.settings.config import Config
@@ -156,6 +158,12 @@ class Core(StoreReplica):
         if data_dir is not None:
             self.tokens.use_disk(SavedTokens(data_dir, lambda: self.cluster.security.accepted))
             self.cluster.registry.use_log(SavedRegistry(data_dir, lambda: self.cluster.security.accepted))
+        self._saved_unsent: SavedUnsent | None = None
+        if data_dir is not None and self.enrolment is not None:
+            unsent = self.cluster.unsent
+            self._saved_unsent = SavedUnsent(data_dir, unsent, self.config.ttl_ms, self.wall_ms())
+            posts = UnsentPosts(unsent, self.cluster.registry.machines, self._store, self._saved_unsent.note)
+            self.admission.add_hooks(posts, "core")
         self.cluster.on_link_up = self._on_link_up
         self.cluster.on_forget = self._saved_peers.forget
 
@@ -220,11 +228,15 @@ class Core(StoreReplica):
                 nursery.start_soon(self._sweep)
                 nursery.start_soon(self.clock_watch.run)
                 nursery.start_soon(saved_clock.keep)
+                if self._saved_unsent is not None:
+                    nursery.start_soon(self._saved_unsent.keep)
                 nursery.start_soon(self._saved_peers.keep, self.cluster.addresses)
                 nursery.start_soon(self._saved_peers.keep_callers, self.cluster.has_callers)
                 task_status.started()
                 # `close` closes the event bus. The cluster then stops by itself, and after it the node.
                 await self.cluster.finished.wait()
+                if self._saved_unsent is not None:
+                    await self._saved_unsent.save()
                 nursery.cancel_scope.cancel()
         finally:
             trio.lowlevel.remove_instrument(self.lag)
@@ -270,6 +282,8 @@ class Core(StoreReplica):
             self.expired_total += len(expired)
             if self._repairs is not None:
                 self._repairs.step(now)
+            if self._saved_unsent is not None:
+                self._saved_unsent.on_sweep(now.wall_ms)
             has_evicted = False
             if self._journal is not None:
                 has_evicted = self._journal.evict() > 0
@@ -318,10 +332,14 @@ class Core(StoreReplica):
         Returns:
             why the records are not on the disk, or an empty text.
         """
+        awaits_note = self._saved_unsent is not None and self._saved_unsent.hurry()
         if hand_off and large_among(records):
             await self.waiters.hand_off(records)  # the journal's thread writes meanwhile
         number = self.commit_number(records)
-        return await self.wait_until_saved(number) if number else ""
+        error = await self.wait_until_saved(number) if number else ""
+        if self._saved_unsent is not None and awaits_note and not error:
+            await self._saved_unsent.wait_until_covered()
+        return error
 
     def take_warnings(self, records: Sequence[Record]) -> dict[bytes, str]:
         """Return, by digest and only once, what applications have to tell the client of these posts."""
@@ -377,10 +395,13 @@ class Core(StoreReplica):
         return self._journal is not None and self._journal.loss.lasts(self.wall_ms())
 
     async def dismiss_lost_records(self) -> None:
-        """End `lacks_damaged`. Raises OSError if that cannot be saved."""
+        """End `lacks_damaged`, and the loss of unsent posts. Raises OSError if that cannot be saved."""
+        self.cluster.unsent.dismiss()
         if self._journal is not None:
             self._journal.loss.dismiss()
             await trio.to_thread.run_sync(self._journal.loss.save, abandon_on_cancel=True)
+        if self._saved_unsent is not None and (error := await self._saved_unsent.save()):
+            raise OSError(error)
 
     def get(self, id: str) -> Record | None:
         """Return the live record with this id, unless it is a tombstone or reserved."""

@@ -5,6 +5,7 @@ journal.sqlite, journal.sqlite-wal       the records
 journal-damaged-20261121T120000.sqlite   a damaged journal, set aside at that time (UTC) for one TTL
 journal-restored.sqlite                  its replacement, until it is renamed
 journal-loss.json                        what damage has cost, until it is made up for, expired or dismissed
+unsent.json                              since when posts await a peer, and whether some have expired
 files/                                   blobs and uploads (storage/files)
 peers.json                               addresses of peers
 callers                                  exists while the node has peers that it cannot dial
@@ -37,6 +38,7 @@ LOCK_NAME = "dayfly.lock"
 JOURNAL_NAME = "journal.sqlite"
 RESTORED_NAME = "journal-restored.sqlite"
 JOURNAL_LOSS_NAME = "journal-loss.json"
+UNSENT_NAME = "unsent.json"
 PEERS_NAME = "peers.json"
 SIGNATURE_NAME = "signature.txt"
 TOKENS_NAME = "tokens.jsonl"
@@ -102,7 +104,7 @@ class DataDir:
         """Check that the directory can be written, remove partial files, and make the journal private."""
         small = PEERS_NAME, SIGNATURE_NAME, NODE_FILE_NAME, TOKENS_NAME, MEMBER_NAME, SPARE_NAME
         registry = REGISTRY_NAME, REGISTRY_LOG_NAME, REGISTRY_LOSS_NAME
-        for name in (JOURNAL_NAME, RESTORED_NAME, JOURNAL_LOSS_NAME, *small, *registry):
+        for name in (JOURNAL_NAME, RESTORED_NAME, JOURNAL_LOSS_NAME, UNSENT_NAME, *small, *registry):
             remove_partial(partial_of(self.path / name))
         if not os.access(self.path, os.W_OK | os.X_OK):
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(self.path))

@@ -19,6 +19,7 @@ from cluster.discovery.beacon import BeaconSchedule
 from cluster.engine.contacts import PAUSE_S, ContactLog, Contacts
 from cluster.engine.pings import Pings
 from cluster.engine.readiness import Readiness
+from cluster.engine.unsent import Unsent
 from cluster.membership.hyparview import HyParView
 from cluster.membership.link_state import LinkState
 from cluster.membership.liveness import Liveness
@@ -113,7 +114,8 @@ class Engine:
             sync_interval_s=config.sync_interval_s,
         )
         self.full_stores = FullStores(self.membership.peers, holdings, self._reconciliation, config.ttl_ms)
-        self._pings = Pings(self.membership, self._reconciliation, holdings, self._link_state)
+        self.unsent = Unsent(self._peers, config.ttl_ms)
+        self._pings = Pings(self.membership, self._reconciliation, holdings, self._link_state, self.unsent)
         self._beacons = BeaconSchedule(rng)
         self.confirmations = Confirmations(node_id, self._peers, holdings, self.topology)
         self.token_table, self.registry_table = TokenTable(), RegistryTable()
@@ -355,7 +357,7 @@ class Engine:
             case io.Forget():
                 effects = self._forget(event.key, now)
             case io.Probe():
-                effects = self._pings.probe(event.ping, self._lag_ms, now)
+                effects = self._pings.probe(event.ping, self._lag_ms, now, event.until_ms)
                 effects += self._reconciliation.compare(event.compare, now)
             case io.Stopping():
                 return self._leave(now)
@@ -414,6 +416,7 @@ class Engine:
         # The links of a node that stops end with its own goodbye, which is no news about the peer.
         is_goodbye = event.stopped and not self._suspicions.is_leaving
         self._link_state.link_down(event.peer, stopped=is_goodbye)
+        self.unsent.link_down()
         self.full_stores.link_down(event.peer)
         self.tokens.link_down(event.peer)
         self.registry.link_down(event.peer)

@@ -10,6 +10,7 @@ as far as the bounds force it, so delay is never taken for a wrong clock.
 
 from collections.abc import Iterable
 
+from cluster.engine.unsent import Unsent
 from cluster.membership.link_state import LinkState
 from cluster.membership.peers import Membership, OpenPing, Peer
 from cluster.protocol.compatibility import clock_refusal
@@ -29,7 +30,9 @@ class Pings:
         reconciliation: Reconciliation,
         holdings: Holdings,
         link_state: LinkState,
+        unsent: Unsent,
     ) -> None:
+        self._unsent = unsent
         self._link_state = link_state
         self._membership = membership
         self._reconciliation = reconciliation
@@ -51,11 +54,11 @@ class Pings:
                 effects.append(Send(node_id, self._make_ping(peer, lag_ms, now)))
         return effects
 
-    def probe(self, nodes: Iterable[bytes], lag_ms: int, now: Now) -> list[Effect]:
-        """Ping these peers now, unless a ping is on its way."""
+    def probe(self, nodes: Iterable[bytes], lag_ms: int, now: Now, until_ms: int = 0) -> list[Effect]:
+        """Ping these peers now, unless a ping is on its way. `Probe` explains `until_ms`."""
         peers = self._membership.peers
         idle = [node for node in nodes if node in peers and not peers[node].open_pings]
-        return [Send(node, self._make_ping(peers[node], lag_ms, now)) for node in idle]
+        return [Send(node, self._make_ping(peers[node], lag_ms, now, until_ms)) for node in idle]
 
     def ping(self, node_id: bytes, ping: Ping, lag_ms: int, now: Now) -> list[Effect]:
         peer = self._membership.peers[node_id]
@@ -67,13 +70,15 @@ class Pings:
             measuring = self.probe([node_id], lag_ms, now)
         else:
             peer.pinged_s = now.s
-        fingerprint = self._reconciliation.fingerprint(
-            ping.wall_ms - ping.lower_age_ms, ping.wall_ms - ping.upper_age_ms
-        )
+        window_ms = (ping.wall_ms - ping.lower_age_ms, ping.wall_ms - ping.upper_age_ms)
+        fingerprint = self._reconciliation.fingerprint(*window_ms)
         table = self._link_state.table_for(node_id) if self._link_state.differs(ping.topology) else []
         pong = Pong(ping.seq, now.wall_ms, lag_ms, len(self._holdings), fingerprint, bool(table))
         same = fingerprint == ping.fingerprint
-        return [Send(node_id, pong), *measuring, *table, *self._compare(node_id, same, now)]
+        effects = [Send(node_id, pong), *measuring, *table, *self._compare(node_id, same, window_ms, now)]
+        if same and self._unsent.is_pending_before(window_ms[0], now.wall_ms):
+            effects += self.probe([node_id], lag_ms, now)  # Only our own ping reaches back that far.
+        return effects
 
     def pong(self, node_id: bytes, pong: Pong, now: Now) -> list[Effect]:
         peer = self._membership.peers[node_id]
@@ -91,10 +96,14 @@ class Pings:
         peer.pinged_s = max(peer.pinged_s, sent.sent_s)
         same = self._reconciliation.fingerprint(*sent.window_ms) == pong.fingerprint
         table = self._link_state.table_for(node_id) if pong.topology_differs else []
-        return table + self._compare(node_id, same, now)
+        return table + self._compare(node_id, same, sent.window_ms, now)
 
-    def _make_ping(self, peer: Peer, lag_ms: int, now: Now) -> Ping:
+    def _make_ping(self, peer: Peer, lag_ms: int, now: Now, until_ms: int = 0) -> Ping:
         lower_age_ms, upper_age_ms = self._reconciliation.window_ages_ms(max(-peer.offset_ms, 0))
+        if self._unsent.is_pending_before(now.wall_ms - lower_age_ms, now.wall_ms):
+            lower_age_ms = now.wall_ms - self._unsent.first_ms
+        if until_ms:
+            upper_age_ms = min(upper_age_ms, max(now.wall_ms - until_ms, 0))
         peer.ping_seq += 1
         window_ms = (now.wall_ms - lower_age_ms, now.wall_ms - upper_age_ms)
         peer.open_pings.append(OpenPing(peer.ping_seq, now.s, window_ms))
@@ -113,13 +122,14 @@ class Pings:
             topology=self._link_state.checksum,
         )
 
-    def _compare(self, node_id: bytes, same: bool, now: Now) -> list[Effect]:
+    def _compare(self, node_id: bytes, same: bool, window_ms: tuple[int, int], now: Now) -> list[Effect]:
         peer = self._membership.peers[node_id]
         peer.quiet_s = self._membership.quiet_s
         self.plan()
         refusal = clock_refusal(peer.offset_ms)
         if refusal is not None:
             return [CloseLink(node_id, *refusal)]
+        self._unsent.compared(*window_ms, now.wall_ms, agrees=same)
         peer.in_sync = same
         if same:
             peer.synced_s = now.s

@@ -143,10 +143,14 @@ class Forget(Struct, frozen=True):
 
 
 class Probe(Struct, frozen=True):
-    """Ping some peers now, and compare all records with some. The results show in `Engine.contacts`."""
+    """Ping some peers now, and compare all records with some. The results show in `Engine.contacts`.
+
+    The pings compare all records that are stamped before `until_ms`, even those that may still be in flight.
+    """
 
     ping: Sequence[bytes]
     compare: Sequence[bytes]
+    until_ms: int = 0
 
 
 class Stopping(Struct, frozen=True):

@@ -1,5 +1,8 @@
 """How an application takes part in admission. To learn only that a record was stored, listen to the bus."""
 
+from collections.abc import Sequence
+
+from eventbus import RecordStored
 from eventbus.guard import Guard
 from validator import Record
 
@@ -26,6 +29,9 @@ class AdmissionHooks:
     def prepare_version(self, loser: Record, version: Record) -> bool:
         """Called before a file that has lost its id is stored as a version. Return False to postpone that."""
         return True
+
+    def on_posted(self, posts: Sequence[RecordStored], wall_ms: int) -> None:
+        """Called with new posts. On the bus, they look like the records that a node makes itself."""
 
     def on_retracted(self, record: Record) -> None:
         """Called with a record that a tombstone has replaced, before the event, which has only its digest."""
@@ -97,6 +103,14 @@ class GuardedHooks:
                 self._guard.note_failure(part, error)
                 return False
         return True
+
+    def on_posted(self, posts: Sequence[RecordStored], wall_ms: int) -> None:
+        """Tell all applications. The posts are already stored, so they count even if a hook fails."""
+        for hooks, part in self._hooks:
+            try:
+                hooks.on_posted(posts, wall_ms)
+            except Exception as error:
+                self._guard.note_failure(part, error)
 
     def on_retracted(self, record: Record) -> None:
         """Tell all applications. The tombstone is already stored, so it counts even if a hook fails."""

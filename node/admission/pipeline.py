@@ -142,6 +142,7 @@ class Admission:
             self.totals["accepted"] += len(news)
             if news:  # refused records use up no time stamps, and a series that is ahead moves no others
                 self._last_ms = min(news[-1].record.time_stamp, stamps[-1])
+                self._hooks.on_posted(news, wall_ms)
         if len(news) < len(records):
             self._tell_of_no_room(records, results, wall_ms)
         return submissions
@@ -251,8 +252,14 @@ class Admission:
         except StoreUnreadable:
             return True
 
-    def store_own(self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int) -> Submission:
-        """Sign and store a record that other nodes make too. Like theirs, it is taken if the disk fails."""
+    def store_own(
+        self, id: str, raw: str, label: str, time_stamp: int, wall_ms: int, *, is_post: bool = False
+    ) -> Submission:
+        """Sign and store a record that other nodes make too. Like theirs, it is taken if the disk fails.
+
+        Args:
+            is_post: it is a client's post instead, whose time stamp had to be known beforehand.
+        """
         if isinstance(record := self.make_own(id, raw, label, time_stamp, wall_ms), Submission):
             return record
         (answer,) = self._add_from_node((record,), wall_ms, first_stays=True)
@@ -262,7 +269,10 @@ class Admission:
                 return self._hook_failed(failure)
             return self._not_stored(answer, record)
         self.totals["accepted"] += 1
-        self._bus.publish(RecordStored(answer.seq, record, ""))
+        event = RecordStored(answer.seq, record, "")
+        self._bus.publish(event)
+        if is_post:
+            self._hooks.on_posted((event,), wall_ms)
         return Submission(PostResult.STORED, record)
 
     def _add_from_node(self, records: Sequence[Record], wall_ms: int, *, first_stays: bool) -> list[_Answer]:

@@ -229,6 +229,8 @@ class ClockWatch:
                 WireRecord(r.id, r.raw, r.signature, first_ms + n, r.label) for n, r in enumerate(records)
             ]
             count += len(self._admission.admit(copies, "", wall_ms).stored)
+            if copies:
+                self._cluster.unsent.restamped(first_ms, wall_ms)
             await trio.lowlevel.checkpoint()
         if count:
             _log.warning("records of a clock that was ahead were stamped again and sent", records=count)
@@ -246,4 +248,5 @@ class ClockWatch:
                 self._on_drop(copy.id)
             await trio.lowlevel.checkpoint()
         if count:
+            self._cluster.unsent.lose()
             _log.warning("records of a clock that was ahead were dropped after one TTL", records=count)

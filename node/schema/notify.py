@@ -120,9 +120,11 @@ class WarningView(msgspec.Struct, frozen=True):
 class WarningsView(msgspec.Struct, frozen=True):
     """The body of `/v1/warnings`. `notify` is about destinations, and `registry` about a full registry.
     `damage` is set while the node lacks entries that its saved registry has lost. `failed_parts` counts
-    the internal errors of this node since its start, by part."""
+    the internal errors of this node since its start, by part. `unsent` is there only while the node reports
+    that posts may have expired before another node had them."""
 
     notify: list[WarningView]
     registry: list[WarningView] = []
     damage: WarningView | None = None
     failed_parts: dict[str, int] = {}
+    unsent: WarningView | msgspec.UnsetType = msgspec.UNSET

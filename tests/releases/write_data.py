@@ -98,6 +98,8 @@ OPEN_ALERTS = {
 # the unknown records, which are lost until 8 ms.
 LOST_DIGEST = bytes(range(32))
 LOSS_NEW_PEER = "cellar"
+# `data/unsent-v1.txt` holds this.
+UNSENT_NOTE = {"first_ms": 8, "lost_ms": 7, "ends_ms": 9}
 WRITE_REGISTRY = """
 import pathlib, sys, msgspec
 from cluster.protocol.table_messages import RegistryEntry

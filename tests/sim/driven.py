@@ -131,6 +131,7 @@ class RegistryHost(DrivenHost):
             write=self.write,
             listen_to_registry=self.listen_to_registry,
             machines=self.engine.machines,
+            unsent=self.engine.unsent,
             reached=self.engine.reached,
             now=self.now,
         )

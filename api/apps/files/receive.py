@@ -298,7 +298,9 @@ class Receiver:
         if not self.node.videos.forbid(made):
             raise FileError("store-full", "the node has no room to note that this video must not be encoded")
         # The job is named by the record's digest, so the time stamp must stay.
-        submission = admission.store_own(made.id, made.raw, made.label, made.time_stamp, wall_ms)
+        submission = admission.store_own(
+            made.id, made.raw, made.label, made.time_stamp, wall_ms, is_post=True
+        )
         if submission.result is PostResult.STORED and submission.record:
             self.node.videos.forbid(submission.record)  # the same job, unless the signature differs
         return submission

@@ -3,6 +3,7 @@
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 from quart import Blueprint, Response
 
 from api.access.grant import Need, current_grant, needs
@@ -20,6 +21,7 @@ from api.routes.posting import body_bytes
 from node.apps.alerts.notify.rule import RULE, Rule
 from node.apps.alerts.status.registry import DAMAGE, registry_warnings
 from node.node import Node
+from node.replication.unsent_posts import describe_loss, loss_fix
 from node.schema.notify import (
     NAME_PATTERN,
     AddedRuleView,
@@ -29,6 +31,7 @@ from node.schema.notify import (
     SenderView,
     TestedRuleView,
     WarningsView,
+    WarningView,
     name_error,
 )
 
@@ -76,6 +79,9 @@ def make_blueprint(node: Node) -> Blueprint:
         damage = DAMAGE if registry.has_lost_entries else None
         failed_parts = dict(node.bus.guard.failures)
         found = WarningsView(warnings(node, views), registry_warnings(registry), damage, failed_parts)
+        if lost_ms := node.cluster.unsent.lost_ms:
+            unsent = WarningView(f"this node {describe_loss(lost_ms)}", loss_fix(node.name))
+            found = replace(found, unsent=unsent)
         return json_response(found, _HEADERS)
 
     return routes

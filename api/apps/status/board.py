@@ -14,7 +14,7 @@ from cluster.registry.machines import ABSENCE, NOTICE
 from cluster.registry.table import read_value
 from cluster.status import PeerView
 from node.apps.alerts.checks import state as check_state
-from node.apps.alerts.members.health import CLOCK, DISK, STORE
+from node.apps.alerts.members.health import CLOCK, DISK, STORE, UNSENT
 from node.apps.alerts.members.notices import Absence, series_name
 from node.apps.alerts.status.clocks import clock_warnings
 from node.apps.alerts.status.details import failure_text
@@ -24,6 +24,7 @@ from node.apps.alerts.status.rows import bad_first, check_row, machine_row
 from node.apps.alerts.status.summary import Condition, summarize
 from node.node import Node
 from node.replication.capacity import is_store_full
+from node.replication.unsent_posts import loss_fix
 from node.schema.json_lines import encode_line
 from node.schema.notify import RuleView, WarningView
 from node.schema.status import CheckStatus, DestinationStatus, MachineStatus, Status
@@ -146,8 +147,7 @@ class Board:
                     for_line.append((node.name, trouble.brief))
                 if node.is_own and trouble.kind in (DISK, CLOCK):
                     continue  # The refusal or the registry has a warning with the same reason.
-                fix = _FULL_FIX if trouble.kind == STORE else f"run dayfly doctor on {node.name}"
-                found.append(WarningView(f"{node.name} {trouble.text}", fix))
+                found.append(WarningView(f"{node.name} {trouble.text}", _fix_for(trouble.kind, node.name)))
         return for_line, found
 
     def _machines(self, known: list[PeerView]) -> tuple[list[MachineStatus], bool]:
@@ -203,6 +203,14 @@ class Board:
         if absence is None or is_from_the_future(absence.since, wall_ms):
             return self._left_ms.get(peer.id)
         return absence.since
+
+
+def _fix_for(kind: str, name: str) -> str:
+    if kind == STORE:
+        return _FULL_FIX
+    if kind.startswith(UNSENT):
+        return loss_fix(name)
+    return f"run dayfly doctor on {name}"
 
 
 def _destination(rule: RuleView, grant: Grant) -> DestinationStatus:

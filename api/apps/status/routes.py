@@ -40,7 +40,7 @@ def make_blueprint(node: Node) -> Blueprint:
         example="curl -X DELETE {node}/v1/warnings/damage",
     )
     async def dismiss_damage() -> Response:
-        """Accept that damage has cost this node records or entries, so that its status can be fine again.
+        """Accept what damage or an outage has cost this node, so that its status can be fine again.
 
         It needs the right to retract everything. `dayfly doctor --dismiss-damage` calls this route."""
         grant = current_grant()

@@ -7,7 +7,7 @@ from dayfly.cli.doctor.finding import Finding
 from dayfly.cli.reach_words import listed
 from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.series import SeriesRequests
-from node.schema.notify import WarningsView
+from node.schema.notify import WarningsView, WarningView
 from node.system import shell_line
 
 
@@ -22,6 +22,8 @@ def alarm_findings(client: Client) -> Iterator[Finding]:
     yield from (Finding("registry", "warning", warning.found, warning.fix) for warning in warnings.registry)
     if warnings.damage is not None:
         yield Finding("registry", "bad", warnings.damage.found, warnings.damage.fix)
+    if isinstance(warnings.unsent, WarningView):
+        yield Finding("posts", "warning", warnings.unsent.found, warnings.unsent.fix)
     for part, count in warnings.failed_parts.items():
         fix = "restart the node, and report the traceback in its log as a bug"
         yield Finding("node", "bad", f"internal errors in its {part}: {count}", fix)

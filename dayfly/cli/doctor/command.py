@@ -21,7 +21,7 @@ from node.settings.sources import SettingText, gather, read_setting
 @setting_options("http", "peer", "join", "cluster", "lan", "key-file")
 @node_options
 @click.option("--quiet", is_flag=True, help="Print nothing. Only the exit code tells the result.")
-@click.option("--dismiss-damage", is_flag=True, help="First accept what a damaged disk has lost.")
+@click.option("--dismiss-damage", is_flag=True, help="First accept what a disk or an outage has lost.")
 @json_option
 def doctor(
     flags: dict[str, Sequence[str]],

@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from cluster.engine.unsent import Unsent
 from cluster.protocol.engine_io import Now
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.registry.machines import Machines
@@ -15,7 +16,13 @@ from node.apps.alerts.checks.checks import Checks
 from node.apps.alerts.members.alarm_parts import AlarmParts
 from node.apps.alerts.members.driver import run_monitor
 from node.apps.alerts.members.health import Health
-from node.apps.alerts.members.health_checks import StoreCheck, clock_finding, disk_finding, journal_finding
+from node.apps.alerts.members.health_checks import (
+    StoreCheck,
+    clock_finding,
+    disk_finding,
+    journal_finding,
+    unsent_finding,
+)
 from node.apps.alerts.members.monitor import Monitor
 from node.apps.alerts.notify.context import NodeContext
 from node.apps.alerts.notify.driver import run_forwarder
@@ -54,6 +61,7 @@ class Environment:
     write: Callable[[Sequence[RegistryEntry]], None]
     listen_to_registry: Callable[[RegistryListener, str], None]
     machines: Machines
+    unsent: Unsent
     reached: Callable[[], Collection[str]]
     now: Callable[[], Now]
     wall_ms: Callable[[], int]
@@ -108,6 +116,7 @@ class Alerts:
             lambda: disk_finding(store.trouble, env.save_error()),
             lambda: journal_finding(store, env.now().wall_ms),
             lambda: clock_finding(env.clock_error()),
+            lambda: unsent_finding(env.unsent, env.now().wall_ms),
             StoreCheck(store, env.now),
         ]
         context = NodeContext(

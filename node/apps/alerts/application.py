@@ -52,6 +52,7 @@ class AlertsApplication(Application):
             write=registry.write,
             listen_to_registry=registry.listen,
             machines=registry.machines,
+            unsent=core.cluster.unsent,
             reached=core.cluster.reached,
             now=core.now,
             wall_ms=core.wall_ms,

@@ -30,6 +30,9 @@ HEALTH: Final = "health"
 STORE: Final = "store"
 DISK: Final = "disk"
 CLOCK: Final = "clock"
+# Each loss of unsent posts is a kind of its own, which begins like this. A destination that has not yet heard
+# the end of one would otherwise miss the next.
+UNSENT: Final = "posts-"
 
 CANNOT_WRITE: Final = "cannot write to disk"
 

@@ -1,4 +1,4 @@
-"""The checks for `Health`: a full store, a failing disk and a wrong clock. No I/O and no clock."""
+"""The checks for `Health`: a full store, a bad disk, a wrong clock and lost posts. No I/O and no clock."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -6,11 +6,13 @@ from contextlib import suppress
 from math import inf
 from typing import Final
 
+from cluster.engine.unsent import Unsent
 from cluster.protocol.engine_io import Now
 from node.apps.alerts.members.alarm_parts import LATE, MACHINES
-from node.apps.alerts.members.health import CANNOT_WRITE, CLOCK, DISK, STORE, HealthFinding
+from node.apps.alerts.members.health import CANNOT_WRITE, CLOCK, DISK, STORE, UNSENT, HealthFinding
 from node.apps.alerts.plans.plan import TEXT_BYTES_MAX
 from node.replication.capacity import is_store_full
+from node.replication.unsent_posts import describe_loss
 from storage import Store, StoreReader, StoreUnreadable, has_room_for_alarm, journal_of
 from validator import Record
 from validator.series import NOTIFY_PREFIX
@@ -54,6 +56,14 @@ def journal_finding(store: Store, wall_ms: int) -> HealthFinding | None:
         )
         return HealthFinding("damaged", text, False, "has damaged records")
     return None
+
+
+def unsent_finding(unsent: Unsent, wall_ms: int) -> HealthFinding | None:
+    unsent.update(wall_ms)
+    if not unsent.lost_ms:
+        return None
+    kind = f"{UNSENT}{unsent.lost_ms}"
+    return HealthFinding(kind, describe_loss(unsent.lost_ms), False, "may have lost posts")
 
 
 def clock_finding(error: str) -> HealthFinding | None:

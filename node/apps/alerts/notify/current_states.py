@@ -229,6 +229,8 @@ class CurrentStates:
         words = f"no longer reports trouble with its {kind}"
         if members:  # Any other node may just have gone.
             words = _HEALTHY_AGAIN.get(kind, words)
+        if kind.startswith(health.UNSENT):
+            words = "no longer warns of an earlier outage; posts that expired in it stay lost"
         text = f"{machine.removeprefix(notices.PREFIX)} {words}"
         return CurrentState("up", text, {"tags": RECOVERED_TAG}, is_pending=is_pending)
 

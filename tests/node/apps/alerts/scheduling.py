@@ -1,5 +1,6 @@
 """Values and alerts for a test's host, from the constructors that `Node` calls."""
 
+from cluster.engine.unsent import Unsent
 from cluster.protocol.engine_io import Now
 from cluster.registry.table import RegistryTable
 from node.apps.alerts.alerts import Alerts, Environment
@@ -15,6 +16,7 @@ def add_scheduling(host, wall_ms, expired=(), **environment):
         "write": lambda entries: None,
         "listen_to_registry": lambda listener, part: None,
         "machines": None,
+        "unsent": Unsent((), host.ttl_ms),
         "reached": tuple,
         "now": lambda: Now(0.0, wall_ms()),
     }

@@ -1,0 +1,76 @@
+"""When a shop says that its posts may have expired unsent."""
+
+import pytest
+
+from storage import StoreLimits
+from tests.sim.unsent.shop import TTL_S, Shop
+
+
+def close_for(house, seconds):
+    house.stop(house.shop, "power")
+    house.run(seconds)
+    house.heal()
+    house.start(house.machines[1])
+
+
+def test_each_outage_rings_once_and_is_told_for_one_ttl_after_the_link():
+    house = Shop()
+    for outages in (1, 2):
+        house.cut(house.shop)
+        house.sell()
+        close_for(house, TTL_S)
+        house.run(40)
+        close_for(house, 1)
+        house.run(40)
+        assert len(house.alarms()) == outages
+    house.run(TTL_S - 90)
+    assert house.server.losses()
+    house.run(20)
+    assert not house.server.losses()
+    house.run(60)
+    assert house.phone()[-1].endswith("stay lost")
+
+
+def test_posts_before_the_clock_is_set_are_told():
+    house = Shop()
+    house.cut(house.shop)
+    house.world.steps_ms[house.shop.address] = -36 * 3_600_000
+    house.sell()
+    house.run(10)
+    assert not house.shop.losses()
+    house.world.steps_ms.clear()
+    house.heal()
+    house.run(80)
+    assert len(house.alarms()) == 1
+
+
+@pytest.mark.parametrize("seed", range(3))  # The ids decide which side pings.
+def test_a_link_just_before_the_expiry_is_in_time(seed):
+    house = Shop(seed=seed)
+    house.cut(house.shop)
+    house.sell()
+    close_for(house, TTL_S - 10)
+    house.run(20)
+    assert not house.shop.losses()
+
+
+def test_a_sleep_loses_no_post_that_has_arrived_or_has_its_own_ttl():
+    house = Shop()
+    house.sell()
+    house.run(8)
+    house.cut(house.shop)
+    house.sell(ttl="60")
+    house.pause(house.shop, suspend=True)
+    house.run(TTL_S)
+    house.resume(house.shop)
+    house.run(20)
+    assert not house.shop.losses()
+
+
+def test_a_link_that_stays_up_raises_nothing_although_the_nodes_never_agree():
+    house = Shop(limits={0: StoreLimits(records_max=20)})
+    for _ in range(50):
+        house.sell()
+    house.run(TTL_S + 10)
+    close_for(house, 1)
+    assert not house.shop.losses()
