@@ -47,6 +47,7 @@ from cluster.protocol.messages import (
     PLAIN_HTTP_FEATURE,
     PROTOCOL_MAX,
     REGISTRY_FEATURE,
+    STARTING_FEATURE,
     TOKENS_FEATURE,
     ZLIB_FEATURE,
     Hello,
@@ -354,6 +355,8 @@ class ClusterService:
             self.feed(io.Tick(max(self._clock().s - self._due_s, 0.0)))
             if self.ready and not self.is_leaving:
                 self._link_log.isolation(isolated=self.isolated)
+            elif self.engine.is_held:
+                self._link_log.held()
 
     # --- the engine -------------------------------------------------------------------------------------
 
@@ -562,6 +565,8 @@ class ClusterService:
         features += [REGISTRY_FEATURE, PAGES_AHEAD_FEATURE]
         if self._config.compresses:
             features.append(ZLIB_FEATURE)
+        if self._config.engine.waits_if_refused and not self.ready:
+            features.append(STARTING_FEATURE)
         return Hello(
             protocol_min=protocol_needed(self._replica),
             protocol_max=PROTOCOL_MAX,

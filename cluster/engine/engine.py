@@ -59,6 +59,7 @@ class EngineConfig:
         had_callers: `Roster.has_callers` at the end of the last run.
         enrolment: None if this node is no member of the registry.
         waits_to_be_found: whether readiness waits `ALONE_GRACE_S` for peers that this node does not know.
+        waits_if_refused: whether readiness waits for as long as a `join` address refuses this node.
     """
 
     ttl_ms: int
@@ -73,6 +74,7 @@ class EngineConfig:
     had_callers: bool = False
     enrolment: Enrolment | None = None
     waits_to_be_found: bool = True
+    waits_if_refused: bool = False
 
 
 class Engine:
@@ -128,17 +130,21 @@ class Engine:
         self._contacts = ContactLog(
             self.membership, self.roster, self._reconciliation, config.saved, self.registry.awaited
         )
-        self._readiness = Readiness(
+        self._readiness = self._new_readiness(config)
+        self._membership_s: float | None = None  # set by `_links_changed`
+        self._lag_ms = 0
+        self._last = Now(-inf, 0)  # the time of the latest call
+
+    def _new_readiness(self, config: EngineConfig) -> Readiness:
+        return Readiness(
             self.membership,
             self.hyparview,
             self._reconciliation,
             config.join_timeout_s,
             (self.tokens.awaited, self.registry.awaited),
             waits_to_be_found=config.waits_to_be_found,
+            waits_if_refused=config.waits_if_refused,
         )
-        self._membership_s: float | None = None  # set by `_links_changed`
-        self._lag_ms = 0
-        self._last = Now(-inf, 0)  # the time of the latest call
 
     # --- questions --------------------------------------------------------------------------------------
 
@@ -164,6 +170,11 @@ class Engine:
     @property
     def ready(self) -> bool:
         return self._readiness.ready
+
+    @property
+    def is_held(self) -> bool:
+        """Whether a refusal keeps this node from being ready."""
+        return self._readiness.is_held
 
     @property
     def tokens_ready(self) -> bool:

@@ -36,6 +36,14 @@ class LinkLog:
         self._unlogged = 0
         self._warned = False
         self._isolations = LogLimit()
+        self._holds = LogLimit()
+
+    def held(self) -> None:
+        if self._holds.allows(trio.current_time()):
+            _log.error(
+                "this node is not ready, because a --join address refuses it; restore its earlier settings,"
+                " or start without the cluster's data by turning off --wait-if-refused"
+            )
 
     def isolation(self, *, isolated: bool) -> None:
         """Warn once for each isolation, and at most once a minute. The next `peer up` marks the end."""

@@ -161,6 +161,11 @@ class Candidates:
         silent = (c for c in self._known.values() if c.join and c.join not in self.optional)
         return unknown | {c.address: c.error or "no answer yet" for c in silent}
 
+    @property
+    def is_join_refused(self) -> bool:
+        """Whether the last dial of a `--join` address, optional or not, has ended in a refusal."""
+        return any(c.join and c.refused for c in self._known.values())
+
     def failed_dials(self, address: str) -> int:
         """Return how many dials of this address have failed in a row."""
         return self._known[address].attempts if address in self._known else 0

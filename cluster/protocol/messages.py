@@ -35,6 +35,8 @@ REGISTRY_FEATURE = "registry"
 PAGES_AHEAD_FEATURE = "pages-ahead"
 # In `Hello.features`: the sender takes compressed frames of records.
 ZLIB_FEATURE = "zlib"
+# In `Hello.features`: the sender has `--wait-if-refused`, and is not ready yet.
+STARTING_FEATURE = "starting"
 
 # The origin of records that nobody pushes along a tree. Unlike all other origins, it is false.
 NO_ORIGIN = b""

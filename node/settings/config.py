@@ -85,6 +85,7 @@ class Config:
     record_memory: int = 64 * 1024 * 1024
     compression: str = "auto"
     is_demo: bool = False
+    wait_if_refused: bool = False
 
     @property
     def access(self) -> NodeAccess:

@@ -68,6 +68,8 @@ SETTINGS = (
         "Peer address of a node that is already in the cluster. Repeat the flag for more nodes.", many=True),
     Setting("join-timeout", "30s", duration_s, "DURATION",
         "How long a new node waits for an answer from a --join address before it is ready."),
+    Setting("wait-if-refused", "false", values.flag, "",
+        "Do not become ready while a node at a --join address refuses the link. This halts a bad rollout."),
     Setting("cluster", "dayfly", values.cluster, "NAME",
         "Name of the cluster. Only nodes with the same name connect to each other."),
     Setting("ttl", "24h", values.ttl_ms, "DURATION",

@@ -109,6 +109,7 @@ def test_both_manifests_run_the_same_container() -> None:
     ours, theirs = (container(f"kubernetes/{kind}.yaml") for kind in ("statefulset", "daemonset"))
     assert ours["env"].pop(0)["name"] == theirs["env"].pop(0)["name"] == "DAYFLY_NAME"
     assert theirs["env"].pop(0)["name"] == "DAYFLY_MEMBER_ID"  # A claim keeps the id of the other.
+    assert theirs["env"].pop(0) == {"name": "DAYFLY_WAIT_IF_REFUSED", "value": "true"}
     assert ours == theirs
 
 

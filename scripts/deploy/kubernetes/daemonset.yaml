@@ -34,6 +34,8 @@ spec:
             - name: DAYFLY_MEMBER_ID
               valueFrom:
                 fieldRef: {fieldPath: spec.nodeName}
+            # A pod with another TTL or key cannot copy the cluster's data. This halts the rollout at that pod.
+            - {name: DAYFLY_WAIT_IF_REFUSED, value: "true"}
             - {name: DAYFLY_MULTICAST, value: "off"}
             - {name: DAYFLY_JOIN, value: "dayfly-peers:7946"}
             - {name: DAYFLY_KEY_FILE, value: /run/secrets/dayfly/cluster.key}

@@ -1,8 +1,11 @@
 """Test when a new node says that it is ready, in simulated time."""
 
+from functools import partial
+
 import msgspec
 import pytest
 
+from cluster.engine.engine import EngineConfig
 from cluster.engine.readiness import ALONE_GRACE_S
 from cluster.protocol.codec import FrameReader, wire_record
 from cluster.protocol.engine_io import LinkDown
@@ -247,3 +250,20 @@ def test_a_full_node_says_that_it_could_not_catch_up():
 
     assert wait_ready(mesh, node) < 1
     assert "full" in node.unfinished[old.address]
+
+
+@pytest.fixture
+def _waits_if_refused(monkeypatch):
+    monkeypatch.setattr("tests.sim.host.EngineConfig", partial(EngineConfig, waits_if_refused=True))
+
+
+@pytest.mark.usefixtures("_waits_if_refused")
+def test_a_refusal_holds_a_node_without_limit_and_silence_only_for_the_timeout():
+    mesh, old = with_an_old_node()
+    node = mesh.add(2, ttl_ms=3_600_000, join=(old.address,))
+    mesh.run(10 * JOIN_TIMEOUT_S)
+    mesh.silent = {old.address}
+    mesh.run(JOIN_TIMEOUT_S - 1)
+    assert not node.engine.ready
+    mesh.run(10)
+    assert node.engine.ready

@@ -70,6 +70,7 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "file_rate": ("1MB", "2MiB", "3MB/s", 3_000_000),
     "member_id": ("ash", "birch", "cedar", "cedar"),
     "forget_on_stop": ("false", "false", "true", True),
+    "wait_if_refused": ("false", "false", "true", True),
     "down_after": ("10s", "off", "2m", 120),
     "attachment_max": ("1MB", "off", "3MiB", 3 << 20),
     "target": ("http://a", "http://b", "http://c", (parse_target("http://c"),)),

@@ -1,0 +1,24 @@
+"""With `--wait-if-refused`, a rollout that would erase a cluster without disks halts."""
+
+from tests.processes import cluster, free_port, wait_until
+
+
+def test_nodes_with_another_ttl_are_held_even_together_and_an_undo_has_all_records():
+    addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
+    joins = [word for address in addresses for word in ("--join", address)]
+    with cluster("--wait-if-refused", *joins) as c:
+        c.constants["cluster.engine.readiness.ALONE_GRACE_S"] = 0.05
+
+        def add(number, *options):
+            return c.add("--peer", addresses[number], *options, multicast=False)
+
+        add(0).wait_ready().post("kept")
+        first = add(1, "--ttl", "7d")
+        first.wait_logged("a --join address refuses it")
+        added = add(2, "--ttl", "7d")
+        added.wait_logged("a --join address refuses it")
+        wait_until(lambda: [peer["in_sync"] for peer in added.peers] == [True], "the new nodes agree")
+        assert not first.answers
+        assert not added.answers
+        first.kill()
+        assert add(1).wait_ready().records == 1
