@@ -13,6 +13,7 @@ from tests.planted import (
     of_spreading,
     of_tokens,
     of_tombstones,
+    of_unsent,
 )
 
 BUGS = (
@@ -27,4 +28,5 @@ BUGS = (
     *of_members.BUGS,
     *of_checks.BUGS,
     *of_notify.BUGS,
+    *of_unsent.BUGS,
 )
