@@ -115,6 +115,7 @@ WALL_CLOCK = {
 WALL_CLOCK_READERS = {
     "node/process/clock.py",
     "node/client/client.py",
+    "node/client/resolver.py",
     "node/client/upload.py",
     "node/client/watch_start.py",
     "dayfly/cli/clock.py",
