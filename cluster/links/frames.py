@@ -153,6 +153,10 @@ class FrameStream:
             raise LinkError("closed by the peer")
         return data
 
+    async def wait_writable(self) -> None:
+        with link_errors(), trio.fail_after(WRITE_TIMEOUT_S):
+            await self.stream.wait_send_all_might_not_block()
+
     async def write_sealed(self, data: bytes) -> None:
         rest = memoryview(data)
         while rest:

@@ -219,6 +219,9 @@ class Link:
             if self._unsent:
                 await self.connection.write_sealed(self._unsent)
                 self._unsent = b""
+                # The kernel takes up to 64 KiB beyond its limit. If we chose the next write before those are
+                # sent, an urgent record would wait for both.
+                await self.connection.wait_writable()
             elif self._bye is None or self._last_ping is not None:
                 self.is_idle = True
                 await self._has_work.wait()

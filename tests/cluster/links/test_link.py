@@ -249,3 +249,22 @@ async def test_a_push_that_does_not_fit_into_a_write_is_sent_next(
                 heard += reader.feed(await their_stream.receive_some(65_536))
         link.close("done", "the test is over")
     assert [type(message) for message in heard] == [Confirm, Push]
+
+
+async def test_an_urgent_push_waits_for_one_write_although_the_kernel_would_take_more(ends) -> None:
+    """Linux calls this socket writable only while it holds less than 32 KiB, but takes 128 KiB."""
+    ends[0].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
+    ours, theirs = (trio.SocketStream(trio.socket.from_stdlib_socket(end)) for end in ends)
+    link = Link(FrameStream(ours), HELLO, HELLO, "a:1", dialled=True, replica=FakeReplica([]))
+    bulk, urgent = (Push([WireRecord(id, "x" * 40_000, "", 1)]) for id in ("bulk", "urgent"))
+    reader, heard = FrameReader(), []
+    for _ in range(2):
+        link.push(encode(bulk), [bytes(32)])
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(link.run, ignore)
+        await trio.testing.wait_all_tasks_blocked()
+        link.push(encode(urgent), [bytes(32)], overtakes=True)
+        while len(heard) < 3:
+            heard += reader.feed(await theirs.receive_some(65_536))
+        link.close("done", "the test is over")
+    assert [push.records[0].id for push in heard] == ["bulk", "urgent", "bulk"]
