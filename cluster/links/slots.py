@@ -11,10 +11,12 @@ from dataclasses import dataclass
 
 import trio
 
-# In each direction.
-HANDSHAKES_MAX = 64
+from cluster.membership.peers import LINKS_MAX
 
-# Half of the total, so that one host (or /64) displaces only its own connections.
+# In each direction. After a server's restart all its sites dial at once, and must not displace each other.
+HANDSHAKES_MAX = LINKS_MAX
+
+# A part of the total, so that one host (or /64) displaces only its own connections.
 HANDSHAKES_PER_ADDRESS_MAX = 32
 
 

@@ -43,11 +43,19 @@ async def test_a_busy_peer_nearby_is_not_taken_for_a_far_one():
 
 async def test_a_full_table_costs_the_address_with_the_most_handshakes():
     slots = Slots()
-    addresses = ["peer", *(f"stranger {n % 3}" for n in range(HANDSHAKES_MAX))]
+    addresses = ["peer", *(f"stranger {n % 5}" for n in range(HANDSHAKES_MAX))]
     with ExitStack() as held:
         taken = [held.enter_context(slots.take(address)) for address in addresses]
 
         assert [slot for slot in taken if slot.scope.cancel_called] == [taken[1]]
+
+
+async def test_all_sites_of_a_server_can_shake_hands_at_once():
+    slots = Slots()
+    with ExitStack() as held:
+        taken = [held.enter_context(slots.take(f"site {n}")) for n in range(120)]
+
+        assert not any(slot.scope.cancel_called for slot in taken)
 
 
 async def test_an_overdue_dial_is_repeated_and_can_still_become_the_only_link(monkeypatch):
