@@ -7,6 +7,8 @@ from tests.sim.world import Violation
 
 # A ping leaves out the records of the last 2 s, and the two clocks differ.
 YOUNG_S = 3.0
+# A fault so close to a message can keep the other node from learning that it was sent.
+REPEAT_S = 10.0
 
 
 class Run:
@@ -20,6 +22,8 @@ class Run:
         self._unagreed = []  # the posts since the last agreement
         self._posted_s = 0.0
         self._told_ms = 0
+        self._faults_s = []
+        self._alarms_s = []
 
     def run(self):
         house = self.house
@@ -29,8 +33,10 @@ class Run:
             self._outage()
         self._pass(45)
         lasting = house.shop.losses()
-        self._pass(TTL_S + 10)
-        if not len(lasting) <= len(house.alarms()) <= len(self.losses):
+        if lasting or self._unsent or house.shop.engine.unsent.first_ms:
+            self._pass(TTL_S + 10)
+        repeats = sum(any(abs(s - fault_s) < REPEAT_S for s in self._alarms_s) for fault_s in self._faults_s)
+        if not len(lasting) <= len(house.alarms()) <= len(self.losses) + repeats:
             raise Violation(f"the losses are {self.losses}, but the phone has {house.phone()}")
         return self
 
@@ -39,11 +45,13 @@ class Run:
         seconds = round(TTL_S * rng.uniform(*rng.choice(((0.01, 0.2), (0.7, 1.05), (1, 3)))))
         if rng.random() < 0.7:
             house.cut(house.shop)
+            self._faults_s.append(self.world.now_s)
             open_s = min(seconds, rng.choice((2, 20, seconds)))
             self._pass(open_s, rng.choice((0, 0.05, 0.5)))
             seconds -= open_s
         how = rng.choice(("runs", "kill", "power", "leave", "sleep"))
         host = rng.choice((house.shop, house.shop, house.server))
+        self._faults_s.append(self.world.now_s)
         if how == "sleep":
             house.pause(host, suspend=True)
         elif how != "runs":
@@ -65,6 +73,8 @@ class Run:
                 self._unagreed.append(record)
                 self._posted_s = shop.now().s
             self.world.run(1)
+            if len(self.house.alarms()) > len(self._alarms_s):
+                self._alarms_s.append(self.world.now_s)
             if is_open:
                 self._judge(shop)
 
