@@ -11,7 +11,7 @@ is kept for a record, only the *span* from the first pending time stamp to the l
     the first post gets old without an outage   It leaves the span, because the status shows a backlog.
     one TTL after the next link                 The loss ends.
 
-An *outage* is any time without a link, so a restart is one too. Invariants:
+An *outage* is any time without a link, so a restart or a sleep is one too. Invariants:
 
 1. A loss outlasts all posts of the span that it has ended, so those need no further watch.
 2. A loss keeps its `lost_ms` while it lasts, and the next loss has another. So each is told once.
@@ -25,6 +25,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from cluster.engine.contacts import SLEEP_S
 from cluster.registry.machines import TimeMs
 from validator import FUTURE_MS_MAX
 
@@ -55,6 +56,7 @@ class Unsent:
         self._peers = peers
         self._ttl_ms = ttl_ms
         self._had_outage = False  # since `first_ms`
+        self._compared_ms = 0  # the latest comparison with any peer
 
     @property
     def note(self) -> UnsentNote:
@@ -89,6 +91,10 @@ class Unsent:
 
     def compared(self, lower_ms: int, upper_ms: int, wall_ms: int, *, agrees: bool) -> None:
         """Note a comparison with a peer of the records from `lower_ms` until just before `upper_ms`."""
+        # After a sleep, a new link can come up before the last dead one has timed out.
+        if wall_ms - max(self._compared_ms, self.first_ms) > min(SLEEP_S * 1000, self._ttl_ms / 2):
+            self._had_outage = True
+        self._compared_ms = wall_ms
         self.update(wall_ms)
         if self.lost_ms and not self.ends_ms:
             self.ends_ms = wall_ms + self._ttl_ms

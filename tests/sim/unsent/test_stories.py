@@ -74,3 +74,17 @@ def test_a_link_that_stays_up_raises_nothing_although_the_nodes_never_agree():
     house.run(TTL_S + 10)
     close_for(house, 1)
     assert not house.shop.losses()
+
+
+def test_a_sleep_is_an_outage_although_a_dead_link_outlasts_the_first_new_one():
+    house = Shop(others=1, seed=0)
+    house.cut(house.shop)
+    house.sell()
+    house.run(0.2)
+    house.pause(house.shop, suspend=True)
+    house.run(TTL_S + 10)
+    house.heal()
+    house.cut(house.shop, house.machines[2])
+    house.resume(house.shop)
+    house.run(20)
+    assert house.shop.losses()
