@@ -19,7 +19,7 @@ from cluster.links.transport import LinkError, PortClosed, dial, remote_host, so
 from cluster.membership.dial_limits import DIAL_S
 from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import DialFailed
-from cluster.protocol.messages import Hello
+from cluster.protocol.messages import STARTING_FEATURE, Hello
 from cluster.protocol.replica import Replica
 from cluster.system import kernel_rtt_s, tune
 from eventbus.log import Logger
@@ -206,7 +206,9 @@ class Connector:
         self.refusals[address] = refused.code, refused.reason
         if self._logged.allows(trio.current_time(), (address, refused.code)):
             _log.warning("link refused", address=address, code=refused.code, reason=refused.reason)
-        return DialFailed(address, refused.reason, refused=True)
+        may_be_starting = refused.theirs is None or STARTING_FEATURE in refused.theirs.features
+        is_clock_in_doubt = refused.blames_clock and may_be_starting
+        return DialFailed(address, refused.reason, refused=True, is_clock_in_doubt=is_clock_in_doubt)
 
 
 async def _connect(address: str) -> trio.SocketStream | DialFailed:

@@ -41,7 +41,7 @@ class LinkLog:
     def held(self) -> None:
         if self._holds.allows(trio.current_time()):
             _log.error(
-                "this node is not ready, because a --join address refuses it; restore its earlier settings,"
+                "this node is not ready, because a --join address refuses it; check its settings and clock,"
                 " or start without the cluster's data by turning off --wait-if-refused"
             )
 

@@ -163,8 +163,11 @@ class Candidates:
 
     @property
     def is_join_refused(self) -> bool:
-        """Whether the last dial of a `--join` address, optional or not, has ended in a refusal."""
-        return any(c.join and c.refused for c in self._known.values())
+        """Whether the last dial of a `--join` address, optional or not, has ended in a refusal.
+
+        A clock in doubt does not count, or one wrong clock would hold all nodes that start together.
+        """
+        return any(c.join and c.refused and not c.is_clock_in_doubt for c in self._known.values())
 
     def failed_dials(self, address: str) -> int:
         """Return how many dials of this address have failed in a row."""
@@ -324,6 +327,7 @@ class Candidates:
             return
         candidate.in_flight, candidate.error = False, event.reason
         candidate.refused, candidate.port_closed = event.refused, event.port_closed
+        candidate.is_clock_in_doubt = event.is_clock_in_doubt
         candidate.attempts += 1
         if event.node_id is not None:
             candidate.node_id = event.node_id

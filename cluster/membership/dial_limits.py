@@ -38,6 +38,7 @@ class Candidate:
     lost_s: float | None = None  # since when the link to this node is missing
     in_flight: bool = False  # being dialled
     refused: bool = False  # whether a node answered the last time, but one side refused the other
+    is_clock_in_doubt: bool = False  # see `DialFailed`
     port_closed: bool = False  # whether the last dial got ECONNREFUSED
     forgotten: bool = False  # whether to drop it when the dial in flight fails
     error: str = ""  # why the last attempt failed or the last link ended

@@ -108,6 +108,7 @@ class DialFailed(Struct, frozen=True):
         is_self: whether the address is this node's own.
         refused: whether a node answered, but one of the two refused the other.
         port_closed: whether the machine answered that no program listens there.
+        is_clock_in_doubt: the refusal is about the clocks, and the other node may be starting too.
     """
 
     address: str
@@ -116,6 +117,7 @@ class DialFailed(Struct, frozen=True):
     is_self: bool = False
     refused: bool = False
     port_closed: bool = False
+    is_clock_in_doubt: bool = False
 
 
 class WaitStarted(Struct, frozen=True):

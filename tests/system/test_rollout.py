@@ -1,5 +1,8 @@
 """With `--wait-if-refused`, a rollout that would erase a cluster without disks halts."""
 
+import socket
+import time
+
 from tests.processes import cluster, free_port, wait_until
 
 
@@ -22,3 +25,22 @@ def test_nodes_with_another_ttl_are_held_even_together_and_an_undo_has_all_recor
         assert not added.answers
         first.kill()
         assert add(1).wait_ready().records == 1
+
+
+def set_clock_ahead():
+    real_ns = time.time_ns
+    time.time_ns = lambda: real_ns() + 600 * 10**9
+
+
+def test_a_starting_node_with_a_wrong_clock_holds_nobody():
+    address = f"127.0.0.1:{free_port()}"
+    with cluster("--wait-if-refused") as c, socket.create_server(("127.0.0.1", 0)) as silent:
+        nobody = f"127.0.0.1:{silent.getsockname()[1]}"
+        odd = c.add("--peer", address, "--join", nobody, "--join-timeout", "1h", multicast=False)
+        odd.kill()
+        odd.prepare = set_clock_ahead
+        odd.start()
+        good = c.add("--join", address, "--join-timeout", "1s", multicast=False)
+        good.wait_logged("the clocks differ")
+        good.kill()  # It may have been ready before the other one listened.
+        good.start().wait_ready()
