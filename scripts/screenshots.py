@@ -136,7 +136,7 @@ def open_page(browser: Browser, nodes: Cluster, size: str) -> Page:
     page.wait_for_selector("#health[data-state=up]", state="attached")
     if size == "wide":  # A phone shows values on another page, and only those on the screen get a plot.
         page.wait_for_selector("#values .plot")
-    page.wait_for_selector(".topics .unread")
+    page.wait_for_selector(".topics .unread:not([hidden])")
     expect(page.locator("#line")).to_have_text("1 failed", timeout=15_000)
     return page
 
