@@ -123,6 +123,8 @@ class Exchange(msgspec.Struct, kw_only=True):
                     # A healthy node also ends a long response, if it lacks a file's bytes or is read slowly.
                     if not self.request.is_long:
                         self._note_failure("its response broke off")
+                elif not self.request.is_long:
+                    self.health.ended_answer(self.address, self.trouble)
         except CallCancelled:
             is_unanswered = self._response is None
             self._may_keep = False
@@ -156,7 +158,10 @@ class Exchange(msgspec.Struct, kw_only=True):
             raise
         finally:
             self._end_turn()
-        self.health.answered(self.address, self.trouble)
+        if self.request.is_long:
+            self.health.answered(self.address, self.trouble)
+        else:
+            self.health.began_answer(self.address, self.trouble)
         return response
 
     def _wait_for_turn(self) -> None:

@@ -135,6 +135,18 @@ class NodeHealth:
         with self._changing():
             self._set(address, State.TROUBLED if trouble else State.WELL, trouble)
 
+    def began_answer(self, address: NodeAddress, trouble: str) -> None:
+        """Like `answered`, but leave the log to `ended_answer`, because the body may still break off."""
+        with self._changing():
+            self._known[address.label].set(State.TROUBLED if trouble else State.WELL)
+
+    def ended_answer(self, address: NodeAddress, trouble: str) -> None:
+        """Log what `began_answer` has noted, unless the node's state has changed since."""
+        state = State.TROUBLED if trouble else State.WELL
+        with self._changing():
+            if self._known[address.label].state is state and may_log_change():
+                self._note_change(address, state, trouble)
+
     def heard(self, address: NodeAddress) -> None:
         """Note a sign of life that says nothing about the node's state."""
         with self._changed:

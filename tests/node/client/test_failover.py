@@ -240,6 +240,14 @@ def test_the_clients_of_a_process_log_each_outage_once(caplog):
     assert caplog.text.count(f"{mock.url} has failed") == 2
 
 
+def test_a_server_whose_responses_all_break_off_is_logged_once(caplog):
+    with mock_node(200, {"transfer-encoding": "chunked", "connection": "close"}) as mock:
+        for _ in range(3):
+            with pytest.raises(NodeUnreachable):
+                Client(mock.url).post("x")
+    assert caplog.text.count(f"{mock.url} has failed: its response broke off") == 1
+
+
 def test_a_log_handler_can_post_while_its_own_requests_change_a_node(monkeypatch):
     sent = []
 
