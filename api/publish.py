@@ -291,6 +291,7 @@ async def wait_until_all_saved(node: Core) -> None:
     error = await node.wait_until_saved(node.store_statistics().seq)
     if error:
         raise Problem("not-durable", f"{error}; a restart may undo the change; repeat the request")
+    await node.wait_until_safe(())  # This saves the note of unsent posts.
 
 
 def partly_done(refusal: Problem, done: str) -> Problem:

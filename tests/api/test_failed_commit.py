@@ -8,11 +8,12 @@ import json
 import sqlite3
 import time
 from contextlib import asynccontextmanager, closing
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
 from node.data.open_journal import open_journal
+from node.data.saved_registry import SavedRegistry
 from storage.journal.file import JournalFile
 from tests.api.access.endpoints import ADMIN, FORM, PATCH, TUS, bearer, command, form, private_node
 from tests.api.apps.files.batches import entry
@@ -125,3 +126,22 @@ async def test_a_failed_commit_is_never_a_success(journaled):
     assert {write: status for write, status in statuses.items() if status != 507} == {}
     assert reply.startswith("-")
     assert CAUSE in reply
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "PUT /v1/checks/new?in=1h",
+        "DELETE /v1/series/job",
+        "PUT /v1/pauses/job?for=2h",
+        "DELETE /v1/pauses/job",
+    ],
+)
+async def test_an_unsaved_change_of_the_registry_is_never_a_success(journaled, line):
+    async with journaled() as (it, _):
+        await it.json("PUT /v1/checks/job?in=1h", ADMIN)
+        await it.json("PUT /v1/pauses/job?for=1h", ADMIN)
+        fail = Mock(side_effect=OSError(CAUSE))
+        with patch.multiple(SavedRegistry, write=fail, append=fail):
+            statuses = [(await it.ask(line, ADMIN)).status for _ in range(2)]
+    assert statuses == [507, 507]

@@ -189,8 +189,8 @@ async def _resume(node: Node, name: str) -> ResumedView:
     now_ms = node.wall_ms()
     unconfirmed: list[str] = []
     keys = node.checks.resume(name, now_ms)
+    await wait_for_registry(node)  # An earlier attempt may have ended the pause only in memory.
     if keys:
-        await wait_for_registry(node)
         unconfirmed += (await node.cluster.registry.confirm(keys)).unconfirmed
     remaining = node.checks.pauses.over(name, now_ms)
     if remaining:

@@ -171,8 +171,9 @@ async def retract_values(node: Node, name: str, wait: Wait | None) -> tuple[int,
             if waiter.falls_short(reach):
                 status = 202
     unconfirmed: list[str] = []
-    if keys:
+    if keys or node.checks.was_ended(name):  # An earlier attempt may have ended it only in memory.
         await wait_for_registry(node)
+    if keys:
         unconfirmed += (await node.cluster.registry.confirm(keys)).unconfirmed
     return status, RetractedSeriesView(name, len(value_ids), has_plan or bool(keys), reach, unconfirmed)
 
