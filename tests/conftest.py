@@ -120,10 +120,14 @@ def _place(item: pytest.Item) -> int:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Without `-m`, select the quick tests, and also the heavy ones if a path is given."""
+    """Without `-m`, select the quick tests, and also the heavy ones with a path, `-k` or `--lf`."""
     if config.option.markexpr:
         return
-    if config.args_source is pytest.Config.ArgsSource.ARGS:
+    if (
+        config.args_source is pytest.Config.ArgsSource.ARGS
+        or config.option.keyword
+        or config.getoption("lf", False)
+    ):
         config.option.markexpr = "not release"
     else:
         config.option.markexpr = "not heavy and not release"
