@@ -13,7 +13,7 @@ from the store only when they are sent.
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -80,7 +80,8 @@ class Outbox:
         self._pushes: deque[_Push] = deque()
         self._urgent: deque[_Push] = deque()
         self._pushes_bytes = 0  # of both queues
-        self._waiting: set[bytes] = set()  # the digests in `_pushes`
+        # The digests in `_pushes`. A session finds those records too, so responses leave them out.
+        self._waiting: set[bytes] = set()
         self._requested: dict[bytes, None] = {}  # used as a set that keeps the order
         self._found = _Batch()
         self._gone: list[bytes] = []  # requested, but not held
@@ -128,7 +129,6 @@ class Outbox:
     def serve(self, digests: Sequence[bytes]) -> None:
         """Queue requested records. Those beyond `REQUESTS_MAX` are ignored."""
         for digest in digests[: REQUESTS_MAX - len(self._requested)]:
-            # A session also finds the records that wait as pushes. They would cross the link twice.
             if digest not in self._waiting:
                 self._requested[digest] = None
 
@@ -224,7 +224,7 @@ class Outbox:
         if not self._gathering:
             return False
         if page := self._due_page:
-            page.gather(self._replica)
+            page.gather(self._replica, self._waiting)
         else:
             self._gather_requested()
         return self._gathering
@@ -310,11 +310,15 @@ class _Page:
     def complete(self) -> bool:
         return self._batch.full or not self._more
 
-    def gather(self, replica: Replica) -> None:
-        records, more = replica.read_page(self._last, LOOKUP_RECORDS)
-        added = self._batch.add(records)
-        if added:
-            self._last = records[added - 1].key
+    def gather(self, replica: Replica, skipped: Collection[bytes]) -> None:
+        """Read a few more records, and add those whose digests are not `skipped`."""
+        read, more = replica.read_page(self._last, LOOKUP_RECORDS)
+        records = [record for record in read if record.digest not in skipped] if skipped else read
+        self._batch.add(records)
+        if self._batch.full:
+            self._last = self._batch.records[-1].key
+        elif read:
+            self._last = read[-1].key
         self._more = self._batch.full or more
 
     def message(self) -> Page:

@@ -235,6 +235,16 @@ def test_a_record_is_not_served_while_it_waits_as_a_push() -> None:
         assert numbers(drain(outbox)) == [1]
 
 
+def test_pages_leave_out_the_records_that_wait_as_pushes() -> None:
+    records = [record(n, 40_000) for n in range(8)]
+    outbox = Outbox(FakeReplica(records))
+    for waiting in records[2:7]:
+        outbox.push(encode_push([waiting]), [waiting.digest])
+    outbox.serve_page(records[3].key, ahead=8)
+
+    assert numbers(drain(outbox)) == [2, 7, 3, 4, 5, 6]
+
+
 def test_the_waiting_records_are_bounded_however_well_they_compress() -> None:
     outbox = Outbox(FakeReplica([]))
     frame = encode_push([record(1)])

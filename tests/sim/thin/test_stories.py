@@ -261,7 +261,7 @@ def test_shops_on_separate_links_catch_up_side_by_side(servers):
     shops = [sites.start(f"shop {number}") for number in range(6)]
     sites.cut()
     sites.share(sites.texts(1))
-    backlogs = [shop.post(sites.texts(40)) for shop in shops]
+    backlogs = [shop.post(sites.texts(100, 20)) for shop in shops]
     sites.heal()
     sites.await_links(30)
 
