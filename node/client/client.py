@@ -146,7 +146,8 @@ class Client(BaseClient):
         Repeat the call with `ids=error.ids` and the same `prefix`, and each record is stored once.
 
         Args:
-            ids: one id for each text; None to create new ids.
+            ids: one id for each text; None to create new ids. If all are ULIDs in lower case, they count as
+                new ones, which get the token's prefix unless there is a `prefix`.
             prefix, attributes, ttl: as for `post`, for all records.
             wait, wait_s: as for `post`, for each batch.
 

@@ -11,9 +11,10 @@ may accept a record only because it has not yet heard of the text that conflicts
 """
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
+from itertools import chain
 
 import msgspec
 from msgspec.structs import replace
@@ -22,6 +23,7 @@ from node.client.encoding import with_query
 from node.client.exchange import Repeat, Request
 from node.client.policy import Patience
 from node.client.request import BadOption, NodeResponse
+from node.client.request import lines as read_lines
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.media_types import NDJSON
 from node.schema.results import Receipt
@@ -128,9 +130,15 @@ class RecordBatches:
             patience=Patience.RATE_LIMIT,
             check=partial(self._take_answer, len(lines)),
         )
-        with self._ask(request):
+        try:
+            with self._ask(request):
+                pass  # `check` has read the answer.
+        except (NodeRefused, NodeUnreachable) as error:
             if self._refusals:
-                raise self._refusals[min(self._refusals)]
+                error.args = (f"{error}; also {self._refusals[min(self._refusals)]}",)
+            raise
+        if self._refusals:
+            raise self._refusals[min(self._refusals)]
         self._start += len(lines)
 
     def _next_lines(self) -> list[bytes]:
@@ -149,44 +157,45 @@ class RecordBatches:
     def _take_answer(self, count: int, response: NodeResponse) -> None:
         """Note the receipts and the refusals of a node's answer. Raise if the node has failed."""
         began_s = time.monotonic()
-        lines = _decode_lines(response, count)
+        receipts: dict[int, Receipt] = {}
+        failures: list[NodeRefused] = []
+        for index, line in enumerate(_decode_lines(response, count), self._start):
+            if isinstance(line, Receipt):
+                receipts[index] = line
+                continue
+            refused = NodeRefused(line.status, line.code, f"texts[{index}]: {line.detail}")
+            if refused.status >= 500:
+                failures.append(refused)
+            else:  # It counts even if the rest of the answer is cut off.
+                self._refusals[index] = refused
+                self.receipts[index] = None
         took_s = max(time.monotonic() - began_s, 0.001)
         if count >= BATCH_RECORDS_MIN:  # A shorter answer comes in a few packets, and shows nothing.
             self._link_records = max(int(count * ANSWER_S / took_s), BATCH_RECORDS_MIN)
-        warning = response.post_warning
-        failures: list[NodeRefused] = []
-        for index, line in enumerate(lines, self._start):
-            if index in self._refusals:
-                continue
-            if isinstance(line, _Refusal):
-                refused = NodeRefused(line.status, line.code, f"texts[{index}]: {line.detail}")
-                if refused.status >= 500:
-                    failures.append(refused)
-                else:
-                    self._refusals[index] = refused
-                    self.receipts[index] = None
-            elif warning:
-                self.receipts[index] = replace(line, warning=". ".join(filter(None, [line.warning, warning])))
-            else:
-                self.receipts[index] = line
+        self._confirm(receipts, response.post_warning)
         if failures:
             # That the node may hold a record matters most.
             raise max(failures, key=lambda failure: failure.is_uncertain)
 
+    def _confirm(self, receipts: Mapping[int, Receipt], warning: str) -> None:
+        for index, receipt in receipts.items():
+            if warning:
+                receipt = replace(receipt, warning=". ".join(filter(None, [receipt.warning, warning])))
+            if index not in self._refusals:
+                self.receipts[index] = receipt
 
-def _decode_lines(response: NodeResponse, count: int) -> list[Receipt | _Refusal]:
-    """Return the `count` lines of an answer. Raises NodeUnreachable if it has anything else."""
+
+def _decode_lines(response: NodeResponse, count: int) -> Iterator[Receipt | _Refusal]:
+    """Yield the `count` lines of an answer as they arrive. Raises NodeUnreachable if it has anything else."""
+    arriving = chain.from_iterable(read_lines(response.read_some))
     try:
-        lines = [_decode_line(line) for line in response.read().splitlines()]
-    except ValueError as error:
-        why = str(error)
-    else:
-        if len(lines) == count:
-            return lines
-        why = f"{len(lines)} receipts for {count} records"
-    raise NodeUnreachable(
-        f"the response of {response.address.node} broke off or is not from a dayfly node ({why})"
-    )
+        for _, line in zip(range(count), arriving, strict=True):
+            yield _decode_line(line)
+    except ValueError:
+        raise NodeUnreachable(
+            f"the response of {response.address.node} broke off or is not from a dayfly node "
+            f"(it does not have {count} receipts)"
+        ) from None
 
 
 def _decode_line(line: bytes) -> Receipt | _Refusal:

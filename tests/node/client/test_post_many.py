@@ -5,7 +5,7 @@ import pickle
 
 import pytest
 
-from dayfly import AsyncClient, BadOption, Client, NodeRefused, NodeUnreachable
+from dayfly import AsyncClient, BadOption, Client, DayflyError, NodeRefused, NodeUnreachable
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import dayfly
 from tests.node.client.mock_node import mock_node
@@ -99,9 +99,11 @@ def test_a_conflict_ends_the_call_after_its_batch(node):
     assert stored(node, "taken/") == ["other", *"abcdf"]
 
 
-def test_a_conflict_counts_although_the_next_node_does_not_know_it(node):
+@pytest.mark.parametrize("rest", [refusal(507, "store-full"), RECEIPT[:30]])
+def test_a_conflict_counts_although_the_next_node_does_not_know_it(node, rest):
     with mock_node() as mock:
-        mock.answer = lambda body: refusal(409, "id-conflict") + refusal(507, "store-full")
+        mock.answer = lambda body: refusal(409, "id-conflict") + rest
+        assert "(id-conflict): texts[0]" in str(failure(DayflyError, Client(mock.url), ["a", "b"]))
         error = failure(NodeRefused, Client(mock.url, node.url), ["a", "b"])
     assert (error.code, confirmed(error)) == ("id-conflict", [1])
 
