@@ -17,6 +17,7 @@ from cachetools import LRUCache
 from api.access.counter import AddressCounter
 from api.access.grant import CURRENT_GRANT
 from api.access.pool import Pool, share_of
+from api.access.rates import is_own_machine
 from api.errors import Problem
 from api.feeds.cursor import START_DIGITS, Position, parse_before, parse_since
 from api.feeds.encodings import Encoding
@@ -29,7 +30,6 @@ from api.feeds.statistics import FeedStatistics as FeedStatistics
 from api.feeds.watches import WatchIndex
 from api.http.limits import HttpLimits
 from api.http.state import CURRENT_SLOT
-from cluster.address import is_loopback
 from eventbus import (
     Event,
     Pacer,
@@ -152,7 +152,7 @@ class Feeds:
         """Register a reader, which the caller must close. Raises Problem at a limit or at shutdown."""
         if self.closing:
             raise Problem("busy", "the node is stopping; use another node", _RETRY_LATER)
-        is_spared = self.limits.spares_loopback and is_loopback(address)
+        is_spared = self.limits.spares_loopback and is_own_machine(address)
         per_address_max = self.limits.feeds_max if is_spared else self.limits.feeds_per_address_max
         for count, most, where in (
             (len(self._readers), self.limits.feeds_max, "on this node"),

@@ -7,6 +7,7 @@ from ipaddress import ip_network
 
 import pytest
 
+from api import FeedLimits
 from api.access.proxies import Sender
 from api.access.rates import is_own_machine
 from api.access.rules import Access
@@ -67,6 +68,16 @@ async def test_loopback_under_the_machines_name_is_not_spared_the_rate_limit(fas
         for host, status in (("nas", 200), ("nas", 429), ("localhost", 200), ("localhost", 200)):
             client = await running.server.client()
             await client.say(f"POST /news HTTP/1.1\r\nHost: {host}\r\nContent-Length: 1\r\n\r\nx".encode())
+            assert (await client.until(b"\r\n")).startswith(b"HTTP/1.1 %d" % status)
+
+
+async def test_loopback_under_the_machines_name_is_not_spared_the_limit_of_feeds() -> None:
+    limits = FeedLimits(feeds_max=10, feeds_per_address_max=1, spares_loopback=True)
+    async with live(feed_limits=limits, access=Access(machine_names=frozenset({"nas"}))) as running:
+        readers = []
+        for host, status in (("nas", 200), ("nas", 503), ("localhost", 200), ("localhost", 200)):
+            readers.append(client := await running.server.client())
+            await client.say(f"GET /v1/stream HTTP/1.1\r\nHost: {host}\r\n\r\n".encode())
             assert (await client.until(b"\r\n")).startswith(b"HTTP/1.1 %d" % status)
 
 
