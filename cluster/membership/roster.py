@@ -42,6 +42,7 @@ class KnownNode:
     stopped: bool = False
     reason: str = ""  # why its last link ended
     behind: bytes = b""  # if it has left and was never a peer: the former peer on its path that left with it
+    is_lone: bool = False  # with `behind`: whether it was linked only with former peers of this node
 
     @property
     def marks(self) -> set[str]:
@@ -95,6 +96,7 @@ class Roster:
             self.departed[node] = self.present.pop(node)
             known.left_s = now_s
             known.behind = b"" if known.address else self._lost_relay(node, left)
+            known.is_lone = bool(known.behind) and all(map(self._was_peer, topology.neighbours(node)))
         self._parents = topology.reached
         for node, parent in topology.reached.items():
             self._meet(node, parent, now_s)
@@ -109,6 +111,10 @@ class Roster:
 
     def clear(self) -> None:
         self.present, self.departed = {}, {}
+
+    def _was_peer(self, node: bytes) -> bool:
+        known = self.present.get(node) or self.departed.get(node)
+        return known is not None and bool(known.address)
 
     def _lost_relay(self, node: bytes, left: Mapping[bytes, KnownNode]) -> bytes:
         """Return the last former peer on the path to `node`, if the path from there on has `left`."""

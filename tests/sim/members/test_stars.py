@@ -4,6 +4,7 @@ import pytest
 
 from node.apps.alerts.checks.pauses import Pauses
 from tests.sim.members.endings import ends_with
+from tests.sim.members.host import Disk
 from tests.sim.members.house import House
 from tests.sim.members.promises import GOODBYE, UNSEEN
 from tests.sim.star import house_walls
@@ -97,6 +98,44 @@ def test_a_site_of_two_nodes_reports_only_the_server(how, said):
     house.stop(house.boxes[0], how=how)
     house.run(65)
     assert [record.raw for box in house.boxes[1::2] for record in box.host.notices()] == said
+
+
+def test_the_only_watcher_outside_does_not_wait_for_machines_that_share_the_relays_house():
+    house = House([WAIT_S] * 4, walls=house_walls([1, 2, 3], [4]))
+    house.add("far", WAIT_S, disk=Disk("f" * 16))
+    house.run(10)
+    house.stop(*house.boxes[:4])
+    house.run(55)
+    assert house.said() == alarms(["far"])
+
+
+def test_a_laptop_at_a_site_does_not_end_the_quiet_of_a_clean_stop():
+    house, server, _ = star(2)
+    house.stop(server, how="leave")
+    house.run(5)
+    house.world.walls = house_walls([1, 3], [2])
+    house.add("laptop", 0)
+    house.run(UNSEEN * WAIT_S + 10)
+    assert house.said() == []
+
+
+def test_a_site_that_finds_a_way_around_the_dead_server_reports_the_others_again():
+    house, server, _ = star(3)
+    house.stop(server, house.boxes[3])
+    house.run(15)
+    house.add("spare", 0)
+    house.run(UNSEEN * WAIT_S + 10)
+    assert "shed is down" in house.said()
+
+
+def test_the_notice_of_a_site_that_went_earlier_does_not_stand_for_the_server():
+    house, server, (off, *sites) = star(3)
+    house.stop(off, how="leave")
+    house.run(20)
+    house.stop(server, how="leave")
+    house.run(GOODBYE * WAIT_S + 5)
+    assert all(text.startswith(f"{off} is down") for text in house.said()[:-2])
+    assert sorted(house.said()[-2:]) == alarms(sites)
 
 
 def test_all_sites_ring_if_the_server_is_not_watched():

@@ -133,7 +133,7 @@ class Monitor:
         missing: list[Machine] = []
         if own.down_after_ms:
             missing = [m for m in others if m.value.down_after_ms and not m.is_present]
-        self._relays.follow(missing, contacts)
+        self._relays.follow(missing, others, contacts)
         missing = [m for m in missing if m.id not in self._relays.out_of_sight]
         self._note_missing(missing, contacts, now)
         self._lag_s = BACKUP_S if missing and self._is_backup(others) else 0.0
@@ -246,8 +246,9 @@ class Monitor:
         suspects: list[str] = []
         if self._relays.out_of_sight and not contacts.peers:
             newly_overdue = [m for m in overdue if m in unreported]
-            has_lost_all = bool(newly_overdue)
             ids = newly_missing | {m.id for m in newly_overdue}
+            # A notice about this node stands for all later ones, so it must name the relay.
+            has_lost_all = bool(newly_overdue) and not ids.isdisjoint(self._relays.out_of_sight.values())
             peers = ids & {m.id for m in missing if m.known and m.known.address}
             suspects = sorted(names[id] for id in peers) + sorted(names[id] for id in ids - peers)
         if self._is_paused(own.name, now):
