@@ -12,6 +12,8 @@ from unittest.mock import Mock, patch
 
 import pytest
 
+from api.publish import Wait, publish_batch
+from node.admission import PostedRecord
 from node.data.open_journal import open_journal
 from node.data.saved_registry import SavedRegistry
 from storage.journal.file import JournalFile
@@ -145,3 +147,12 @@ async def test_an_unsaved_change_of_the_registry_is_never_a_success(journaled, l
         with patch.multiple(SavedRegistry, write=fail, append=fail):
             statuses = [(await it.ask(line, ADMIN)).status for _ in range(2)]
     assert statuses == [507, 507]
+
+
+@pytest.mark.parametrize("wait", [None, Wait(nodes=2, timeout_s=0)], ids=["plain", "too few nodes"])
+async def test_a_batch_reports_the_failed_commit_of_an_earlier_slice(journaled, wait):
+    """The last slice stores nothing. A wait that falls short must not turn the refusal into a 202."""
+    slices = [[PostedRecord("x", "a")], [PostedRecord("", "empty")]]
+    async with journaled() as (it, writer), failing(writer):
+        answers = await publish_batch(it.node, slices, 2, list, wait)
+    assert [view.status for receipts in answers for view, _ in receipts] == [507, 400]

@@ -1,13 +1,16 @@
 """Every protocol publishes by the same rules."""
 
 import math
+from contextlib import closing
 
+from api.access.grant import ALL, Grant
 from api.access.rules import Access
 from api.apps.redis.channels import SubscriberCounts
 from api.apps.redis.session import RedisSession
 from api.publish import SLICE_LINES, Publisher
 from node.admission import PostedRecord
-from tests.api.live import live
+from tests.api.live import live, make_node
+from validator.manifest import FILE_TYPE
 
 
 async def test_only_a_batch_waits_for_slow_peers(monkeypatch):
@@ -36,3 +39,12 @@ async def test_receipts_say_which_posts_passed_the_rate_limit():
         views = await publisher.post([PostedRecord("x", f"{n}") for n in range(SLICE_LINES + 1)])
         assert [view.status for view in views] == [201] * SLICE_LINES + [429]
         assert [view.status == 201 for view in views] == [it.node.get(view.id) is not None for view in views]
+
+
+async def test_a_manifest_needs_the_rights_to_read_everything_and_to_encode():
+    manifest = PostedRecord("{}", "film", attributes={"type": FILE_TYPE})
+    with closing(make_node()) as node:
+        publisher = Publisher(node, Access(), "10.0.0.1")
+        for grant in (Grant(post=ALL, read=ALL), Grant(post=ALL, encode=True)):
+            publisher.grant = grant
+            assert [view.status for view in await publisher.post([manifest])] == [403]

@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
+from cluster.broadcast.dissemination import PUSHED_RECORD_BYTES_MAX
 from cluster.bus_listener import BURST_RECORDS, GATHER_S, GATHERED_MAX, OwnPosts
 from cluster.protocol.engine_io import Input, RecordsPosted
 from eventbus import EventBus, RecordRetracted, RecordStored
@@ -66,6 +67,15 @@ async def test_a_few_records_are_reported_at_once(mock_clock: MockClock) -> None
     async with followed() as publisher:
         digests = publisher.post(BURST_RECORDS - 1)
         assert publisher.heard == [RecordsPosted(digests, [])]
+
+
+async def test_a_batch_is_split_into_small_and_large_records(mock_clock: MockClock) -> None:
+    """The engine pushes the small ones, and only announces the large ones."""
+    small = Record.of("small", "x", "", 1)
+    large = Record.of("large", "x" * PUSHED_RECORD_BYTES_MAX, "", 2)
+    async with followed() as publisher:
+        publisher.bus.publish(RecordStored(1, small, ""), RecordStored(2, large, ""))
+        assert publisher.heard == [RecordsPosted([small.digest], [large.digest])]
 
 
 async def test_records_from_peers_are_not_reported(mock_clock: MockClock) -> None:

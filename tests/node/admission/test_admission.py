@@ -3,18 +3,20 @@
 from contextlib import closing
 from itertools import pairwise
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from cluster.protocol.messages import WireRecord
 from eventbus import RecordStored, RecordSuperseded
 from node.admission import RUN_AHEAD_MS_MAX, Admission, PostedRecord, PostResult
+from node.admission.custom_validators import CustomValidators
 from node.names.new_id import new_id
-from storage import StoreLimits
+from storage import MemoryStore, StoreLimits
 from tests.node.admissions import PEER, T0, TTL_MS, Published, Replica, make, wire
 from tests.storage.journals import open_journal
 from tests.vectors import MD5_TWINS, MD5_TWINS_SIGNATURE
-from validator import FUTURE_MS_MAX, Record, default_chain, sign
+from validator import ACCEPT, FUTURE_MS_MAX, Record, default_chain, sign
 
 # --- from a client --------------------------------------------------------------------------------------
 
@@ -54,6 +56,23 @@ def test_another_raw_under_the_same_id_conflicts_and_the_first_stays() -> None:
     assert admission.records() == [first]
     assert admission.heard() == []
     assert admission.admission.totals["conflict"] == 1
+
+
+def test_a_post_does_not_replace_a_record_from_a_faster_clock() -> None:
+    """The post has the earlier time stamp, so between peers it would win."""
+    replica = Replica()
+    first = make("a", "one", T0 + 5000)
+    replica.take(first)
+    assert replica.admission.submit("a", "two", None, T0).result is PostResult.CONFLICT
+    assert replica.records() == [first]
+
+
+def test_a_custom_validator_cannot_accept_what_the_chain_refuses() -> None:
+    custom = CustomValidators([SimpleNamespace(name="anything", check=lambda record, wall_ms: ACCEPT)])
+    admission = Admission(MemoryStore(TTL_MS), default_chain(TTL_MS), Published(), TTL_MS, custom=custom)
+    forged = Record.of("a", "hello", sign("other"), T0)
+    assert admission.submit(forged.id, forged.raw, forged.signature, T0).result is PostResult.REFUSED
+    assert admission.admit([wire(forged)], PEER, T0).stored == []
 
 
 def test_a_batch_is_handled_record_by_record_in_order() -> None:

@@ -42,6 +42,14 @@ def test_a_withdrawal_takes_the_place_of_the_text_and_uses_up_the_id(admission: 
     assert post(admission, id="a").result is PostResult.STORED
 
 
+def test_a_peers_tombstone_names_the_lost_text(admission: Replica) -> None:
+    """Listeners must drop their copies, and a client that waits for the text must not count this node."""
+    text = admission.post("a")
+    tombstone = make("a", "")
+    assert admission.admission.admit([wire(tombstone)], PEER, T0).lost == [text.digest]
+    assert admission.heard(RecordRetracted) == [RecordRetracted(tombstone, text.digest, PEER)]
+
+
 def test_an_id_that_the_node_does_not_hold_can_be_taken_back(admission: Replica) -> None:
     """The text may still be on its way here. A repeated withdrawal is a success too, and lasts longer."""
     first = admission.admission.retract("a", None, T0)

@@ -55,3 +55,18 @@ def test_a_full_store_is_restored_whole_in_any_order(store, seed):
     with restored.restoring():
         assert stored(restored.add_many(saved, NOW)) == 39
     assert add_alarms(restored, "later", "a") == 5
+
+
+def test_a_store_that_is_full_of_bytes_keeps_its_reserve_and_is_restored_whole():
+    limits = StoreLimits(bytes_max=1600)
+    store = MemoryStore(TTL_MS, limits)
+    texts = records("t", "x" * 197, count=10)  # 200 bytes each
+    tombstones = records("u" * 48, "", count=10)  # 50 bytes each
+    assert stored(store.add_many(texts, NOW)) == 8
+    alarms = records("alarm", label="tags: node-down\n", count=1)
+    assert stored(store.add_with_alarms(alarms, NOW, lambda _: "a")) == 1
+    assert stored(store.add_many(tombstones, NOW)) == 2
+
+    restored = MemoryStore(TTL_MS, limits)
+    with restored.restoring():
+        assert stored(restored.add_many([*alarms, *tombstones[:2], *texts[:8]], NOW)) == 11

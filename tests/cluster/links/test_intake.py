@@ -1,0 +1,38 @@
+"""What the engine learns of a peer's messages."""
+
+from types import SimpleNamespace
+
+from cluster.links.intake import ADMIT_RECORDS, Intake
+from cluster.protocol.engine_io import MessageReceived
+from cluster.protocol.messages import Page, Push
+from cluster.protocol.replica import Admitted
+from tests.node.admissions import T0, make, wire
+
+PEER = bytes(16)
+
+
+async def events_of(*messages):
+    events = []
+    replica = SimpleNamespace(admit=lambda records, peer: Admitted())
+    link = SimpleNamespace(peer=PEER, closing=False, count_admitted=lambda records: None)
+    intake = Intake(replica, events.append, lambda peer, message: None, is_disk_behind=lambda: False)
+    await intake.handle(link, list(messages))
+    return events
+
+
+async def test_a_part_of_a_message_shows_that_the_peer_is_alive():
+    assert await events_of() == [MessageReceived(PEER, None)]
+
+
+async def test_a_push_keeps_its_checksum_and_its_last_time_stamp():
+    """Without the checksum, nobody would announce the records of an origin that dies while it pushes."""
+    records = [wire(make(str(n), time_stamp=T0 + n)) for n in range(3)]
+    (event,) = await events_of(Push(records, PEER, mesh=7))
+    assert (event.origin, event.mesh, event.stamp_ms) == (PEER, 7, T0 + 2)
+
+
+async def test_a_copy_ends_with_the_last_slice_of_its_last_page():
+    records = [make(str(n)) for n in range(2 * ADMIT_RECORDS)]
+    last = records[-1].key
+    events = await events_of(Page([wire(record) for record in records], last, more=False))
+    assert [(event.of_page, event.last) for event in events] == [(True, None), (True, last)]
