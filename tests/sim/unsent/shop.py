@@ -37,9 +37,9 @@ class Shop(House):
 
     names = ("server", "shop")
 
-    def __init__(self, offset_ms=0, others=0, **options):
+    def __init__(self, offset_ms=0, **options):
         self.forwarding_type = partial(ShopHost, {})
-        super().__init__((0, offset_ms, *[0] * others), laptops=(1,), ttl_s=TTL_S, **options)
+        super().__init__((0, offset_ms), laptops=(1,), ttl_s=TTL_S, **options)
 
     def add_rule(self, name, url):
         super().add_rule(name, url, prefixes=("nodes/",))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.engine.unsent import Unsent
 from storage import StoreLimits
 from tests.sim.unsent.shop import TTL_S, Shop
 
@@ -77,14 +78,7 @@ def test_a_link_that_stays_up_raises_nothing_although_the_nodes_never_agree():
 
 
 def test_a_sleep_is_an_outage_although_a_dead_link_outlasts_the_first_new_one():
-    house = Shop(others=1, seed=0)
-    house.cut(house.shop)
-    house.sell()
-    house.run(0.2)
-    house.pause(house.shop, suspend=True)
-    house.run(TTL_S + 10)
-    house.heal()
-    house.cut(house.shop, house.machines[2])
-    house.resume(house.shop)
-    house.run(20)
-    assert house.shop.losses()
+    unsent = Unsent(peers=["a dead link"], ttl_ms=200_000)
+    unsent.posted(1_000, 1_000)
+    unsent.compared(250_000, 398_000, wall_ms=400_000, agrees=True)
+    assert unsent.lost_ms == 1_000
