@@ -264,6 +264,14 @@ async def test_a_handler_that_waits_is_not_idle(virtual_clock: trio.abc.Clock) -
         await client.stream.aclose()
 
 
+async def test_the_keep_alive_timeout_starts_after_a_fast_answer(virtual_clock: trio.abc.Clock) -> None:
+    async with running(PlainApp(), HttpLimits(keep_alive_timeout_s=0.1), fast_routes=Fast().routes) as server:
+        client = await server.client()
+        assert (await client.ask(HELLO)).body == b"hello"
+        with trio.fail_after(2):
+            assert await client.rest() == b""
+
+
 async def test_an_answer_that_the_kernel_takes_in_part_comes_whole() -> None:
     """A large answer arrives completely.
 
