@@ -2,14 +2,18 @@
 
 import math
 from contextlib import closing
+from unittest.mock import AsyncMock
+
+import pytest
 
 from api.access.grant import ALL, Grant
 from api.access.rules import Access
 from api.apps.redis.channels import SubscriberCounts
 from api.apps.redis.session import RedisSession
-from api.publish import SLICE_LINES, Publisher
+from api.publish import SLICE_LINES, Publisher, Wait, publish_batch, publish_with_receipt
 from node.admission import PostedRecord
 from tests.api.live import live, make_node
+from tests.cluster.peer import config, running
 from validator.manifest import FILE_TYPE
 
 
@@ -48,3 +52,20 @@ async def test_a_manifest_needs_the_rights_to_read_everything_and_to_encode():
         for grant in (Grant(post=ALL, read=ALL), Grant(post=ALL, encode=True)):
             publisher.grant = grant
             assert [view.status for view in await publisher.post([manifest])] == [403]
+
+
+async def test_a_batch_waits_for_slow_peers_between_its_slices(monkeypatch):
+    async with live() as it:
+        monkeypatch.setattr(it.node, "wait_for_peers", AsyncMock())
+        await publish_batch(it.node, [[PostedRecord("x", id)] for id in "abc"], 3, list)
+        assert it.node.wait_for_peers.await_count == 2
+
+
+@pytest.mark.parametrize(("wait", "hand_offs"), [(None, 2), (Wait(1, 0.01), 2), (Wait(2, 0.01), 0)])
+async def test_a_large_record_is_handed_off_unless_its_client_waits_for_peers(monkeypatch, wait, hand_offs):
+    large = "x" * 70_000
+    async with running(config()) as node:
+        monkeypatch.setattr(node.waiters, "hand_off", AsyncMock())
+        await publish_with_receipt(node, PostedRecord(large, "single"), wait)
+        await publish_batch(node, [[PostedRecord(large, "batched")]], 1, list, wait)
+        assert node.waiters.hand_off.await_count == hand_offs
