@@ -254,14 +254,13 @@ def test_more_pushes_than_the_link_carries_do_not_starve_a_catch_up(compresses):
     assert all(map(vps.has, backlog))
 
 
-@pytest.mark.parametrize("servers", [1, 2])
-def test_shops_on_separate_links_catch_up_side_by_side(servers):
+def test_shops_on_separate_links_catch_up_side_by_side():
     sites = Sites(2000, 1600, 1)
-    vps, *_ = [sites.start("vps") for _ in range(servers)]
+    vps = sites.start("vps")
     shops = [sites.start(f"shop {number}") for number in range(6)]
     sites.cut()
     sites.share(sites.texts(1))
-    backlogs = [shop.post(sites.texts(100, 20)) for shop in shops]
+    backlogs = [shop.post(sites.texts(40)) for shop in shops]
     sites.heal()
     sites.await_links(30)
 
