@@ -281,6 +281,10 @@ class Pull:
         """Return until when the record may still come without a new request."""
         if entry.asked is not None:
             since_s = max(entry.asked_s, self._delivered_s.get(entry.asked, 0.0))
+            if all(self._peers[peer].is_slow for peer in entry.announcers):
+                # The answer takes turns with pushes. A request that crossed it would bring it twice.
+                pushing_s = min(self._peers[entry.asked].pushed_s, since_s + BEHIND_S_MAX)
+                since_s = max(since_s, pushing_s)
             return self._due_s(entry, entry.asked, since_s, ASK_TIMEOUT_S)
         # A link keeps the order of records. So while the peer pushes other records of the same origin, this
         # one is late but not lost (docs/contributing/decisions/0008).

@@ -8,7 +8,10 @@ from tests.sim.thin.seeds import Run
 
 
 # In seed 122, bursts fill both queues before the first ping of a new link is answered.
-@pytest.mark.parametrize("seed", [*seeds(10, quick=2), pytest.param(122, id="new link")])
+# In seed 166, a requested text of 1 MB waits behind pushes for longer than a timeout.
+@pytest.mark.parametrize(
+    "seed", [*seeds(9, quick=1), pytest.param(122, id="new link"), pytest.param(166, id="late answer")]
+)
 def test_the_nodes_converge_and_close_no_link_on_which_bytes_arrive(seed):
     Run(seed).run()
 
