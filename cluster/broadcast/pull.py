@@ -155,8 +155,20 @@ class Pull:
                 self._slots[share] += 1
                 entry.share, free = share, free - 1
             if peer not in entry.announcers:
-                entry.announcers.append(peer)
+                self._add_announcer(entry, peer)
         self._wake(due_s)
+
+    def _add_announcer(self, entry: _Missing, peer: bytes) -> None:
+        """Add the peer last. But if it is fast and only slow ones could be asked so far, ask it next."""
+        if entry.asked is not None and self._are_slow(entry.announcers) and not self._peers[peer].is_slow:
+            # A request cannot be withdrawn, so each further one to a slow peer would bring a duplicate.
+            entry.announcers.insert(0, peer)
+            entry.tries = 0
+        else:
+            entry.announcers.append(peer)
+
+    def _are_slow(self, peers: Iterable[bytes]) -> bool:
+        return all(self._peers[peer].is_slow for peer in peers)
 
     def arrived(self, digests: Iterable[bytes], now_s: float) -> dict[bytes, bytes]:
         """Remove these records from the table. Return the origin, possibly empty, of each that was in it."""
@@ -281,7 +293,7 @@ class Pull:
         """Return until when the record may still come without a new request."""
         if entry.asked is not None:
             since_s = max(entry.asked_s, self._delivered_s.get(entry.asked, 0.0))
-            if all(self._peers[peer].is_slow for peer in entry.announcers):
+            if self._are_slow(entry.announcers):
                 # The answer takes turns with pushes. A request that crossed it would bring it twice.
                 pushing_s = min(self._peers[entry.asked].pushed_s, since_s + BEHIND_S_MAX)
                 since_s = max(since_s, pushing_s)

@@ -289,6 +289,22 @@ def test_a_record_that_is_no_longer_missing_frees_its_place() -> None:
         assert len(pull) == 0
 
 
+@pytest.mark.parametrize("tries", [1, 3, TRIES_MAX])
+def test_a_fast_announcer_is_asked_next_and_the_slow_ones_again_if_it_is_silent(tries: int) -> None:
+    peers = lan_peers(A, B, C)
+    pull = Pull(peers)
+    for slow in (A, B):
+        peers[slow].least_answer_s = 0.15
+        pull.announced(slow, b"", [digest(1)], 0.0, at_once=True)
+    for turn in range(tries):
+        assert pull.tick(turn * ASK_TIMEOUT_S)
+
+    pull.announced(C, b"", [digest(1)], tries * ASK_TIMEOUT_S, at_once=True)
+
+    asked = [list(wants(pull.tick((tries + turn) * ASK_TIMEOUT_S))) for turn in range(3)]
+    assert asked == [[C], [A], [B]]
+
+
 def test_a_record_that_nobody_sends_is_given_up() -> None:
     pull = Pull(PEERS)
     pull.announced(A, b"", [digest(1)], 0.0, at_once=True)

@@ -9,8 +9,15 @@ from tests.sim.thin.seeds import Run
 
 # In seed 122, bursts fill both queues before the first ping of a new link is answered.
 # In seed 166, a requested text of 1 MB waits behind pushes for longer than a timeout.
+# In seed 402, a neighbour on the LAN gets a long text that a node still awaits from the other site.
 @pytest.mark.parametrize(
-    "seed", [*seeds(9, quick=1), pytest.param(122, id="new link"), pytest.param(166, id="late answer")]
+    "seed",
+    [
+        *seeds(20, quick=3),
+        pytest.param(122, id="new link"),
+        pytest.param(166, id="late answer"),
+        pytest.param(402, id="near announcer"),
+    ],
 )
 def test_the_nodes_converge_and_close_no_link_on_which_bytes_arrive(seed):
     Run(seed).run()
