@@ -48,4 +48,4 @@ def describe_loss(lost_ms: int) -> str:
 
 
 def loss_fix(name: str) -> str:
-    return f"post them again, then run on {name}: dayfly doctor --dismiss-damage"
+    return f"post the missing ones again, then run on {name}: dayfly doctor --dismiss-damage"
