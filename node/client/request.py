@@ -248,6 +248,9 @@ def connect(address: NodeAddress, connection: http.client.HTTPConnection) -> soc
     except ssl.SSLCertVerificationError as error:
         why = f"the certificate of {address.label} is not trusted ({why_untrusted(error)})"
         raise NodeUnreachable(f"{why}; name a file with trusted certificates in --ca") from None
+    except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
+        why = "it closed the connection during the TLS handshake"
+        raise NodeUnreachable(f"no node answers at {address.label} ({why})") from None
     except ssl.SSLError:
         why = f"{address.node} does not answer in HTTPS; if it uses plain HTTP, write http:// in the address"
         raise NodeUnreachable(why) from None

@@ -240,6 +240,15 @@ def test_the_clients_of_a_process_log_each_outage_once(caplog):
     assert caplog.text.count(f"{mock.url} has failed") == 2
 
 
+def test_a_node_that_stops_during_the_handshake_is_not_said_to_use_plain_http():
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as threads:
+        asking = threads.submit(serving, Client(f"https://127.0.0.1:{listener.getsockname()[1]}"))
+        with listener.accept()[0] as connection:
+            connection.shutdown(socket.SHUT_WR)
+            with pytest.raises(NodeUnreachable, match="closed the connection during the TLS handshake"):
+                asking.result()
+
+
 def test_a_server_whose_responses_all_break_off_is_logged_once(caplog):
     with mock_node(200, {"transfer-encoding": "chunked", "connection": "close"}) as mock:
         for _ in range(3):
