@@ -8,7 +8,8 @@ A `--join` value that has led to a member of the registry is *optional*: it is s
 waits for it or misses it, because the registry says who belongs to the cluster.
 
 An address is *hidden* if it has never given a link, and has failed several times while others reached its
-node. It keeps its long backoff while that node comes and goes, and is dialled once when our last link ends.
+node. It keeps its long backoff while that node comes and goes, and is dialled once when our last link ends,
+or our last link to a `--join` address.
 
 An address with a dial in flight is never evicted, because the limits of `dial_limits.py` count it.
 """
@@ -212,11 +213,14 @@ class Candidates:
             candidate.lost_s, candidate.error = now.s, reason
         # While this address was linked, other addresses of the same host name were dialled seldom. Dial them
         # soon.
-        unmet = {c.join for c in ours if c.join is not None} - self._met()
+        met = self._met()
+        unmet = {c.join for c in ours if c.join is not None} - met
+        # Without a link, this node may have moved to the network of a hidden address. Without its servers,
+        # such an address may be the only way out of its site.
+        needs_hidden = not self._linked or (unmet and not met)
         for candidate in self._known.values():
             is_unmet = candidate.join in unmet and (candidate.node_id is None or not self._linked)
-            # Without a link, this node may have moved to the network of a hidden address.
-            if is_unmet or (candidate.is_hidden and not self._linked):
+            if is_unmet or (candidate.is_hidden and needs_hidden):
                 candidate.next_s = min(candidate.next_s, now.s + BACKOFF_S_MIN)
 
     def add_members(

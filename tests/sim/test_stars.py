@@ -5,7 +5,7 @@ import pytest
 from cluster.membership import candidates
 from cluster.membership.candidates import RELAYED_BACKOFF_S_MAX
 from cluster.protocol.engine_io import DialFailed
-from tests.sim.star import Star
+from tests.sim.star import Star, walls_between
 
 MESH = (8, 6)
 
@@ -67,6 +67,21 @@ def test_a_site_dials_each_other_once_when_its_last_link_ends():
     star.restart_server()
     star.world.run(60)
     assert [failed_dials(other.address) - 1 for other in star.sites[1:]] == before
+
+
+def test_a_site_of_two_nodes_tries_a_hidden_server_when_the_first_dies():
+    star = Star(1, servers=2, nodes_each=2)
+    first, second = star.servers
+    star.world.walls = walls_between([[second.address], [site.address for site in star.sites]])
+    star.world.run(30)
+    for site in star.sites:
+        while site.engine.membership.candidates.failed_dials(second.address) < 12:
+            site.feed(DialFailed(second.address, "no answer"))
+        second.engine.membership.candidates.mark_own(site.address, second.now())  # It never dials.
+    star.world.run(5)
+    star.world.walls.clear()
+    first.crash(power=True)
+    assert star.world.run_until(lambda: all(second.node_id in site.links for site in star.sites), 25, 1)
 
 
 def test_sites_that_can_reach_each_other_again_link():
