@@ -26,6 +26,7 @@ from typing import Literal
 from msgspec import Struct
 
 from cluster.engine.contacts import SLEEP_S
+from cluster.membership.peers import PING_BUSY_S
 from cluster.registry.machines import TimeMs
 from validator import FUTURE_MS_MAX
 
@@ -55,6 +56,8 @@ class Unsent:
         self.ends_ms = 0
         self._peers = peers
         self._ttl_ms = ttl_ms
+        # So long without a comparison is a sleep. Even with a short TTL, it exceeds the time between pings.
+        self._sleep_ms = min(SLEEP_S * 1000, max(ttl_ms / 2, 2 * PING_BUSY_S * 1000))
         self._had_outage = False  # since `first_ms`
         self._compared_ms = 0  # the latest comparison with any peer
 
@@ -92,7 +95,7 @@ class Unsent:
     def compared(self, lower_ms: int, upper_ms: int, wall_ms: int, *, agrees: bool) -> None:
         """Note a comparison with a peer of the records from `lower_ms` until just before `upper_ms`."""
         # After a sleep, a new link can come up before the last dead one has timed out.
-        if wall_ms - max(self._compared_ms, self.first_ms) > min(SLEEP_S * 1000, self._ttl_ms / 2):
+        if wall_ms - max(self._compared_ms, self.first_ms) > self._sleep_ms:
             self._had_outage = True
         self._compared_ms = wall_ms
         self.update(wall_ms)

@@ -77,6 +77,15 @@ def test_a_link_that_stays_up_raises_nothing_although_the_nodes_never_agree():
     assert not house.shop.losses()
 
 
+def test_the_time_between_two_pings_is_no_outage_however_short_the_ttl(monkeypatch):
+    monkeypatch.setattr("tests.sim.unsent.shop.TTL_S", 3)
+    house = Shop()
+    for _ in range(50):
+        house.sell()
+        house.world.run(0.3)
+        assert not house.shop.losses()
+
+
 def test_a_sleep_is_an_outage_although_a_dead_link_outlasts_the_first_new_one():
     unsent = Unsent(peers=["a dead link"], ttl_ms=200_000)
     unsent.posted(1_000, 1_000)
