@@ -316,6 +316,13 @@ def test_a_body_is_one_record_where_there_are_no_batches(path: str) -> None:
     assert take(access, 1, "10.0.0.1", b"application/x-ndjson", path) == "too-many 1"
 
 
+def test_doubled_slashes_do_not_make_a_batch_count_as_one_record() -> None:
+    """The router drops them, so the batch is stored all the same."""
+    access = Access(posts_per_s=6)
+    assert take(access, 2, "10.0.0.1", b"application/x-ndjson", "//v1/records") is None
+    assert take(access, 1, "10.0.0.1") == "too-many 1"
+
+
 def test_posts_are_counted_by_record_and_address() -> None:
     """Each line of a batch counts as a record. Beyond the rate, the answer says how long to wait."""
     statistics = ServerStatistics()

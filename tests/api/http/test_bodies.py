@@ -2,7 +2,6 @@
 
 import http.client
 import shutil
-from contextlib import suppress
 
 import msgspec
 import pytest
@@ -337,7 +336,11 @@ async def test_what_is_drained_after_an_early_answer_is_bounded() -> None:
         client = await server.client()
         await client.say(b"POST /early HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 8000000\r\n\r\n")
         assert (await client.answer()).status == 404
-        with suppress(trio.BrokenResourceError):
-            while True:
+
+        async def flood() -> None:
+            for _ in range(4096):  # These 256 MiB are far more than the kernel's buffers hold.
                 await client.say(bytes(65536))
+
+        with pytest.raises(trio.BrokenResourceError):
+            await flood()
         await server.all_closed()

@@ -87,6 +87,13 @@ def test_only_a_small_plain_post_to_its_routes_may_be_fast(request_bytes: bytes,
     assert parsed is None or size == 0
 
 
+def test_a_post_with_too_many_headers_is_not_fast() -> None:
+    """The fast path refuses no head itself, so it would accept such a post."""
+    state = ServerState(HttpLimits(headers_max=3), fast_routes=Fast().routes)
+    assert parse_post(state, post(b"hello", "/echo", b"A: 1")) is not None
+    assert parse_post(state, post(b"hello", "/echo", b"A: 1", b"B: 2")) is None
+
+
 def test_both_parsers_agree_on_every_request_that_takes_the_fast_path() -> None:
     """Otherwise a request could pass the checks on one path and mean something else on the other."""
     state, taken = ServerState(HttpLimits(), fast_routes=Fast().routes), 0

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from cluster.broadcast.dissemination import Dissemination
-from cluster.broadcast.pull import BEHIND_S_MAX, GRAFT_S_MAX, STREAM_S, Pull
+from cluster.broadcast.pull import BEHIND_S_MAX, FULL_PAUSE_S, GRAFT_S_MAX, STREAM_S, Pull
 from cluster.membership.member_list import MemberList
 from cluster.membership.topology import Topology
 from cluster.protocol.engine_io import Now, RecordsReceived, Send
@@ -94,3 +94,22 @@ def test_a_graft_is_answered_with_the_records_that_were_not_sent() -> None:
     assert leaf.dissemination.graft(OTHER, Graft(ORIGIN)) == []
     told = Send(THIRD, IHave(ORIGIN, leaf.pushed.to_bytes(32, "big")))
     assert leaf.dissemination.graft(THIRD, Graft(ORIGIN)) == [told]
+
+
+def test_a_large_record_is_announced_also_if_it_is_posted_with_small_ones() -> None:
+    small, large = b"s" * 32, b"l" * 32
+    effects = Leaf().dissemination.posted([small], [large], Now(0.0, 0))
+    told = [e for e in effects if isinstance(e, Send) and isinstance(e.message, IHave)]
+    assert [(e.peer, e.message.digests) for e in told] == [(peer, large) for peer in PEERS]
+
+
+def test_a_node_whose_store_is_full_requests_nothing_for_a_while() -> None:
+    """Otherwise it would fetch every announced record only to drop it."""
+    leaf = Leaf()
+    leaf.push(ORIGIN, 0.0)
+    leaf.dissemination.received(RecordsReceived(PARENT, Admitted(full=True), origin=ORIGIN), Now(0.0, 0))
+    leaf.ihave(PARENT, 0.0)
+    assert leaf.said(0.0) == []
+    leaf.push(ORIGIN, FULL_PAUSE_S)
+    leaf.ihave(PARENT, FULL_PAUSE_S)
+    assert Send(PARENT, Want(LOST)) in leaf.said(FULL_PAUSE_S)

@@ -2,6 +2,8 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from cluster.links.intake import ADMIT_RECORDS, Intake
 from cluster.protocol.engine_io import MessageReceived
 from cluster.protocol.messages import Page, Push
@@ -11,9 +13,9 @@ from tests.node.admissions import T0, make, wire
 PEER = bytes(16)
 
 
-async def events_of(*messages):
+async def events_of(*messages, admit=lambda records, peer: Admitted()):
     events = []
-    replica = SimpleNamespace(admit=lambda records, peer: Admitted())
+    replica = SimpleNamespace(admit=admit)
     link = SimpleNamespace(peer=PEER, closing=False, count_admitted=lambda records: None)
     intake = Intake(replica, events.append, lambda peer, message: None, is_disk_behind=lambda: False)
     await intake.handle(link, list(messages))
@@ -36,3 +38,25 @@ async def test_a_copy_ends_with_the_last_slice_of_its_last_page():
     last = records[-1].key
     events = await events_of(Page([wire(record) for record in records], last, more=False))
     assert [(event.of_page, event.last) for event in events] == [(True, None), (True, last)]
+
+
+@pytest.mark.parametrize("count", [ADMIT_RECORDS - 1, ADMIT_RECORDS, ADMIT_RECORDS + 1])
+async def test_each_record_of_a_push_is_admitted_once(count):
+    records, admitted = [wire(make(str(n))) for n in range(count)], []
+    await events_of(Push(records, PEER), admit=lambda part, peer: admitted.extend(part))
+    assert admitted == records
+
+
+async def test_nothing_is_handled_once_the_link_is_closing():
+    """The engine has forgotten a peer that it has dropped, and a new link may have taken its place."""
+    link = SimpleNamespace(peer=PEER, closing=False, count_admitted=lambda records: None)
+    events = []
+
+    def drop(event):
+        events.append(event)
+        link.closing = True
+
+    replica = SimpleNamespace(admit=lambda records, peer: Admitted())
+    intake = Intake(replica, drop, lambda peer, message: None, is_disk_behind=lambda: False)
+    await intake.handle(link, [Push([wire(make(id))], PEER) for id in "ab"])
+    assert len(events) == 1

@@ -4,8 +4,10 @@ import socket
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
-from cluster.protocol.messages import PAGES_AHEAD_FEATURE, Fetch, Page, Push
+from cluster.protocol.codec import split_digests
+from cluster.protocol.messages import PAGES_AHEAD_FEATURE, Fetch, IHave, Page, Push
 from tests.cluster.peer import ScriptedPeer, config, running, until
 
 
@@ -41,6 +43,29 @@ async def test_a_retraction_overtakes_the_records_that_wait(python, monkeypatch)
         # Each record fills a frame, so a retraction that kept its place would come after all of them.
         pushes = [await next_of(peer, Push) for _ in range(50)]
         assert any(record.id == "old" and not record.raw for push in pushes for record in push.records)
+
+
+async def test_a_full_outbox_of_a_slow_link_announces_only_urgent_records(monkeypatch):
+    """A retraction must not wait for anti-entropy, and the digests of a burst must not hold it up."""
+    async with running(config()) as node:
+        peer = await ScriptedPeer.linked(node)
+        node.submit("old", "text", None)
+        await next_of(peer, Push)
+        (link,) = node.cluster.links.values()
+        for number in range(50):
+            node.submit(f"bulk/{number}", "x" * 60_000, None)
+        await until(lambda: link.outbox.queued_bytes > 1_000_000, "the records wait")
+        monkeypatch.setattr("cluster.links.outbox.PUSH_BYTES_MAX", 0)
+        monkeypatch.setattr("cluster.links.outbox.URGENT_RESERVE_BYTES", 0)
+        ordinary = node.submit("ordinary", "text", None).record
+        tombstone = node.retract("old").record
+        await wait_all_tasks_blocked()  # Both meet the full outbox before the peer reads.
+
+        announced = []
+        with trio.fail_after(60):
+            while tombstone.digest not in announced:
+                announced += split_digests((await next_of(peer, IHave)).digests)
+        assert ordinary.digest not in announced
 
 
 async def test_one_request_brings_the_pages_ahead():

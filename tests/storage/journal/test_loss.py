@@ -211,6 +211,25 @@ def test_a_clock_that_is_behind_keeps_the_next_record_of_an_id_until_a_retractio
     assert rows(tmp_path) == [row_key(tombstone)]
 
 
+def test_a_retraction_erases_every_later_record_of_its_id(tmp_path):
+    records = [make_record(n * TTL_MS, f"text {n}", "job/state") for n in range(3)]
+    create_journal(tmp_path / "journal.sqlite", records)
+    tombstone = make_record(1, "", "job/state")
+    with closing(open_journal(tmp_path)) as store:
+        add(store, tombstone)
+    assert rows(tmp_path) == [row_key(tombstone)]
+
+
+def test_the_next_record_of_an_id_keeps_its_row_when_its_time_comes(tmp_path):
+    old = make_record(0, "old", "job/state")
+    new = make_record(TTL_MS, "new", "job/state")
+    create_journal(tmp_path / "journal.sqlite", [old, new])
+    with closing(open_journal(tmp_path)) as store:
+        assert store.take_successors(new.time_stamp) == [new]
+        store.add(new, new.time_stamp)
+    assert new.key in rows(tmp_path)
+
+
 @pytest.mark.parametrize("seed", range(12))
 def test_after_any_damage_a_store_has_all_records_or_says_so(tmp_path, journal, seed):
     content = bytearray(journal.read_bytes())
