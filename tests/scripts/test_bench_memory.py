@@ -19,7 +19,7 @@ def step(what: str, part: float) -> None:
     [
         ("equal", 21, 80, 0),
         ("1 newest", 2_000, 2_000, 1),
-        ("1,000 newest", 10_000, 26_500, 150),
+        ("1,000 newest", 14_000, 34_500, 150),
         ("1,000 anywhere", 435_000, 485_000, 1_000),
     ],
 )
@@ -27,7 +27,7 @@ def test_two_engines_find_what_one_lacks_for_few_bytes(
     what: str, sync_bytes: int, beyond_records_bytes: int, asked: int
 ) -> None:
     """Both sides have about 20,000 records. All missing records are found with little traffic, and the newest
-    are not even compared."""
+    are copied after one answer of 8 KiB has listed some of them."""
     figures = measure_reconcile(20_000, what, step)
     assert figures["sync_bytes"] <= sync_bytes
     assert figures["beyond_records_bytes"] <= beyond_records_bytes
