@@ -29,11 +29,15 @@ from validator.series import is_readable
 # 1 GB and half a second in one piece.
 LISTING_PIECE_RECORDS = 200
 
-# A client that does not read pins two pieces. With 64 KiB, a list of 1 KB records takes 50 % more CPU.
+# A client that does not read pins one send of this size, and the server's copy of it. With 64 KiB, a list of
+# 1 KB records takes 50 % more CPU.
 LISTING_PIECE_BYTES = 128 * 1024
 
 # Small pieces are sent together, because each send costs about as much as encoding 200 short records.
 LISTING_SEND_BYTES = 96 * 1024
+
+# The bytes of a listed record besides its id and text: names, punctuation and an MD5.
+_ITEM_BYTES = 66
 
 _OK = Reply(200, {"content-type": LEGACY_JSON}, msgspec.json.encode(OriginalAnswer(True, "ok")))
 _EXISTS = Reply(200, {"content-type": LEGACY_JSON}, msgspec.json.encode(OriginalAnswer(True, "Data exists")))
@@ -98,7 +102,7 @@ def make_blueprint(node: Core) -> Blueprint:
         headers = {**listing_headers(node.living_tag()), "content-type": LEGACY_JSON}
         if unchanged := not_modified(headers):
             return unchanged
-        return ListResponse(headers, _listing(node, lock, current_grant().read))
+        return ListResponse(headers, encode_listing(node, lock, current_grant().read))
 
     return routes
 
@@ -158,7 +162,8 @@ def _as_posted(sent: OriginalRecord) -> PostedRecord:
     return PostedRecord(sent.raw, sent.id, sent.signature)
 
 
-async def _listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> AsyncGenerator[bytes]:
+async def encode_listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> AsyncGenerator[bytes]:
+    """Yield the body of `/listAllRecentData`, one send at a time."""
     opening = b'{"data_list":['
     before, after, separator = None, b"", b""
     unsent = b""
@@ -166,25 +171,28 @@ async def _listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> AsyncGener
         before = after
         # One client after the other, so that other tasks can run in between.
         async with lock:  # released before the piece is sent, as a slow client may take long
-            piece, after = encode_piece(node, before, allowed)
+            piece, after = encode_piece(node, before, allowed, LISTING_PIECE_BYTES - len(unsent))
         if opening:  # Only now, so that an unreadable disk gives an error status.
             yield opening
             opening = b""
         if piece:
             unsent += separator + piece
             separator = b","
+        del piece  # A slow client would pin it too.
         if len(unsent) >= LISTING_SEND_BYTES:
             yield unsent
             unsent = b""
     yield unsent + b"]}"
 
 
-def encode_piece(node: Core, after: bytes, allowed: Prefixes = ALL) -> tuple[bytes, bytes]:
+def encode_piece(
+    node: Core, after: bytes, allowed: Prefixes = ALL, room_bytes: int = LISTING_PIECE_BYTES
+) -> tuple[bytes, bytes]:
     """Encode the next records after the sort key `after` (empty at the start).
 
     Also return the key to continue from, which equals `after` at the end.
     """
-    page = node.listing(after, LISTING_PIECE_RECORDS, bytes_max=LISTING_PIECE_BYTES)
+    page = node.listing(after, LISTING_PIECE_RECORDS, bytes_max=room_bytes)
     reads_all = allowed == ALL
     records: list[Record] = []
     size = 0
@@ -193,11 +201,12 @@ def encode_piece(node: Core, after: bytes, allowed: Prefixes = ALL) -> tuple[byt
         if record is not None and (reads_all or is_readable(record, allowed)):
             records.append(record)
             size += len(record.raw) if record.raw.isascii() else len(record.raw.encode())
-            if size >= LISTING_PIECE_BYTES:
+            size += len(record.id) + _ITEM_BYTES
+            if size >= room_bytes:
                 break
     piece = _encode_as_go(records)
     # Escapes can make a text six times as large.
-    while len(piece) > 2 * LISTING_PIECE_BYTES and len(records) > 1:
+    while len(piece) > 2 * room_bytes and len(records) > 1:
         del records[len(records) // 2 :]
         after = records[-1].key
         piece = _encode_as_go(records)

@@ -10,8 +10,9 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import trio
 
-from api.core_routes import LISTING_PIECE_BYTES, encode_piece
+from api.core_routes import LISTING_PIECE_BYTES, encode_listing, encode_piece
 from node.core import Core
 from node.settings.config import load
 from node.settings.sources import gather
@@ -122,6 +123,18 @@ async def test_pieces_are_bounded_after_escaping_and_skip_no_record(letter: str,
         assert len(piece) <= 2 * LISTING_PIECE_BYTES or len(records) == 1
         listed += [record["raw"] for record in records]
     assert listed == texts
+
+
+@pytest.mark.parametrize("size", [40, 300, 1000])
+async def test_no_send_exceeds_a_piece_by_more_than_one_record(size: int, tmp_path) -> None:
+    """A client that does not read keeps that much in the node's memory."""
+    (tmp_path / "none.toml").touch()
+    core = Core(load(gather({"multicast": ["off"]}, {}, tmp_path / "none.toml")))
+    for number in range(1500):
+        core.submit(str(number), "x" * size, None)
+    sends = [sent async for sent in encode_listing(core, trio.Lock(), ("",))]
+    assert max(map(len, sends)) <= LISTING_PIECE_BYTES + size + 100
+    assert len(json.loads(b"".join(sends))["data_list"]) == 1500
 
 
 def test_the_listing_is_in_order_of_time_oldest_first(node: NodeProcess) -> None:
