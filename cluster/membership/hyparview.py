@@ -74,6 +74,9 @@ INVITED_MAX = 64
 # Addresses sent to a newcomer.
 TOLD_MAX = 16
 
+# So many of a newcomer's peers tell a node of it. If all did, a join would cost a mesh n^2 messages.
+INTRODUCERS = 4
+
 # In a full mesh, one peer in turn is sent all addresses, so that nodes that missed each other still link.
 REMIND_S = 20.0
 
@@ -205,8 +208,7 @@ class HyParView:
             self._remind_s = self._remind_s if others else now.s + REMIND_S
             dialable = self._peers[newcomer.node_id].dialable
             told = [i for i, p in others.items() if dialable and may_tell(newcomer.address, p.address)]
-            # Otherwise a node that joins would introduce all older nodes to each other.
-            told = [i for i in told if newcomer.node_id not in self._topology.neighbours(i)]
+            told = self._unaware_of(event.hello, told)
             return [*self._introduce(newcomer, known), *(Send(i, Peers([newcomer])) for i in told)]
         effects: list[Effect] = []
         if event.hello.links < self.active_max:
@@ -216,6 +218,16 @@ class HyParView:
             walks = self._rng.sample(list(others), min(len(others), self.active_max))
             effects += [Send(i, ForwardJoin(newcomer, JOIN_HOPS)) for i in walks]
         return effects
+
+    def _unaware_of(self, newcomer: Hello, peers: Sequence[bytes]) -> list[bytes]:
+        """Return the peers that have no link with the newcomer, and that too few others have told of it."""
+        neighbours = self._topology.neighbours
+        linked = {i for i in self._peers if newcomer.node_id in neighbours(i)}
+        unlinked = [i for i in peers if i not in linked]
+        if newcomer.links < INTRODUCERS:  # After an outage, the graph may still have its former links.
+            return unlinked
+        introducers = linked | neighbours(newcomer.node_id)
+        return [i for i in unlinked if len(introducers & neighbours(i)) < INTRODUCERS]
 
     def link_down(self, now: Now) -> None:
         self.resize(now)

@@ -4,7 +4,11 @@ An author sends its entry to all its peers, so a receiver passes it on only to p
 name. A settled full mesh therefore forwards nothing, and an idle cluster sends nothing. Pings carry a
 checksum of the table. If it differs, both ends send again their own entries, and those whose authors have no
 link with the other end. An author that has one finds the difference by its own pings. That link may have
-failed unnoticed, so `REPAIRERS` of each node's peers send it their whole table.
+failed unnoticed, so two of each node's peers, its *delegates*, send it their whole table.
+
+A node that joins a mesh names only a part of it at first, and each node of that part would forward to all the
+rest. So an entry that only adds links is left to its author's delegates, wherever both have a link. An entry
+that drops a link is forwarded by all, because the same fault may have hit the delegates.
 
 Entries are numbered from 1. That needs no clock, because a node has a new id after each start.
 """
@@ -30,8 +34,8 @@ from cluster.protocol.messages import (
 # Between two rounds of sending. While n nodes link with each other, each round costs up to n^3 messages.
 PAUSE_S_MIN, PAUSE_S_PER_PEER = 0.02, 0.01
 
-# More than one, because the failed link may be that to one of them.
-REPAIRERS = 2
+# More than one, because one of them, or its link, may have failed unnoticed.
+DELEGATES = 2
 
 
 def profile_of(hello: Hello, host_hash: bytes = b"") -> Profile:
@@ -125,20 +129,35 @@ class LinkState:
 
     def received(self, sender: bytes, entry: Links, now: Now) -> None:
         author = entry.profile.node_id
+        named_before = self._topology.neighbours(author)
         if not self._relays or author == self._node_id or not self._topology.put(entry, now.s):
             return
         self._topology.stopped(split_node_ids(entry.stopped))
         named = self._topology.neighbours(author)
-        for peer in [i for i in self._peers if i not in named]:
-            if peer not in (sender, author) and LINKS_FEATURE in self._peers[peer].hello.features:
+        unnamed = [i for i in self._peers if i not in named and i not in (sender, author)]
+        if unnamed and sender == author and named > named_before:
+            served = self._served_by_others(author)
+            unnamed = [i for i in unnamed if i not in served]
+        for peer in unnamed:
+            if LINKS_FEATURE in self._peers[peer].hello.features:
                 self._owed.setdefault(peer, {})[author] = sender
+
+    def _served_by_others(self, author: bytes) -> frozenset[bytes]:
+        """Return the nodes to which all delegates of `author` forward its entry, unless this node is one."""
+        delegates = self._delegates(author)
+        if any(node not in self._peers for node in delegates):
+            return frozenset()
+        return frozenset.intersection(*map(self._topology.neighbours, delegates))
+
+    def _delegates(self, node: bytes) -> list[bytes]:
+        """Return the peers of `node` that follow it on the ring of ids. That spreads the work over all."""
+        return sorted(self._topology.neighbours(node), key=lambda i: (i < node, i))[:DELEGATES]
 
     def repairs_for(self, peer: bytes) -> list[Effect]:
         """Send a peer whose checksum differs the entries that it may not get from their authors."""
         # While nodes join, most pings find a difference. Whole tables would cost a mesh n^3 messages.
         neighbours = self._topology.neighbours
-        # The repairers follow the peer on the ring of ids, which spreads the work over all nodes.
-        if self._node_id in sorted(neighbours(peer), key=lambda i: (i < peer, i))[:REPAIRERS]:
+        if self._node_id in self._delegates(peer):
             return self._send(peer, self._topology.connected)
         linked = {i for i in neighbours(peer) if i != self._node_id and peer in neighbours(i)}
         return self._send(peer, [i for i in self._topology.connected if i not in linked])

@@ -63,8 +63,8 @@ class Topology:
         """The authors of the entries that are in use, this node included."""
         return [i for i in (self.node_id, *self.reached) if i in self.entries]
 
-    def neighbours(self, node: bytes) -> Collection[bytes]:
-        return self._neighbours.get(node, ())
+    def neighbours(self, node: bytes) -> frozenset[bytes]:
+        return self._neighbours.get(node, frozenset())
 
     def next_hop(self, node: bytes) -> bytes | None:
         """Return the peer on the way to `node`, which may be `node` itself."""

@@ -1,9 +1,11 @@
 """What a newcomer costs the older nodes, and how tables that have missed its entries are repaired."""
 
+from collections import Counter
 from itertools import combinations
 
 import pytest
 
+from cluster.membership.hyparview import INTRODUCERS
 from cluster.membership.peers import PING_BUSY_S
 from cluster.membership.roster import Roster
 from cluster.protocol.codec import encode
@@ -72,3 +74,37 @@ def test_a_death_is_heard_of_past_a_link_that_has_failed_unnoticed():
     world.run(PING_BUSY_S)
     assert server.node_id in observer.engine.membership.peers
     assert home.node_id in observer.engine.roster.departed
+
+
+def test_only_a_few_nodes_tell_the_rest_of_a_newcomer():
+    lines = []
+    world = World(1, (0.001, 0.01), multicast=False, watch=lines.append)
+    *mesh, last = [Machine(f"10.0.0.{n + 1}:7946") for n in range(17)]
+    *_, unlinked = [Host(world, machine, (mesh[0].address,)) for machine in mesh]
+    world.walls = {frozenset((last.address, machine.address)) for machine in mesh[INTRODUCERS:]}
+    newcomer = Host(world, last, (mesh[0].address,))
+    world.run(2)
+    lines.clear()
+    world.walls = {frozenset((last.address, unlinked.address))}
+    world.run(10)
+
+    assert len(unlinked.engine.topology.neighbours(newcomer.node_id)) == 15
+    heard = Counter(line.split()[-1] for line in lines if f" {unlinked} < " in line)
+    assert heard["Peers"] == 0
+    assert heard["Links"] < 20  # Eleven nodes send their own entries. If all forwarded too, it would be 39.
+
+
+def test_a_lost_link_is_heard_of_although_both_delegates_are_cut_off():
+    world = World(1, (0.001, 0.01), multicast=False)
+    author, observer, *others = [
+        Host(world, machine, (MACHINES[0].address, MACHINES[2].address)) for machine in MACHINES[:6]
+    ]
+    world.walls = {frozenset((author.address, observer.address))}
+    world.run(5)
+    assert author.node_id not in observer.engine.membership.peers
+    *delegates, _, victim = sorted(others, key=lambda host: (host.node_id < author.node_id, host.node_id))
+
+    world.walls |= {frozenset((host.address, observer.address)) for host in delegates}
+    victim.crash(power=True)
+    world.run(0.2)
+    assert len(observer.engine.topology.neighbours(author.node_id)) == 3
