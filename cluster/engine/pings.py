@@ -38,15 +38,17 @@ class Pings:
         self._reconciliation = reconciliation
         self._holdings = holdings
         self.deadline_s: float | None = None  # when to call `tick` next; it may be too early
+        self._deadlines_s: dict[bytes, float] = {}  # the same for each peer
 
     def plan(self) -> None:
-        self.deadline_s = self._membership.deadline_s
+        """Compute the deadlines of all peers."""
+        self._deadlines_s = {i: peer.deadline_s for i, peer in self._membership.peers.items()}
+        self.deadline_s = min(self._deadlines_s.values(), default=None)
 
     def tick(self, lag_ms: int, now: Now) -> list[Effect]:
         effects: list[Effect] = []
-        for node_id, peer in self._membership.peers.items():
-            if now.s < peer.deadline_s:
-                continue
+        for node_id in self._membership.due(now.s):
+            peer = self._membership.peers[node_id]
             if now.s >= peer.close_s:
                 silent_s = now.s - peer.heard_s
                 effects.append(
@@ -127,7 +129,8 @@ class Pings:
     def _compare(self, node_id: bytes, same: bool, window_ms: tuple[int, int], now: Now) -> list[Effect]:
         peer = self._membership.peers[node_id]
         peer.quiet_s = self._membership.quiet_s
-        self.plan()
+        self._deadlines_s[node_id] = peer.deadline_s
+        self.deadline_s = min(self._deadlines_s.values())
         refusal = clock_refusal(peer.offset_ms)
         if refusal is not None:
             return [CloseLink(node_id, *refusal)]

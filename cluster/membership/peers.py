@@ -33,6 +33,8 @@ HIGHER_ID_PINGS_LATER_S = 0.5
 
 # A busy peer is pinged too, because pings also compare clocks and records.
 PING_BUSY_S = 5.0
+# A wake-up costs more than a ping, so a large mesh sends its pings in groups. Such a group stays together.
+PING_EARLY_S = 1.0
 # From when the ping was due. The peer is suspected after half of the time.
 CLOSE_AFTER_S = 4.0
 # The same beyond a LAN. Other connections can fill a router's queue before any round trip shows it. It then
@@ -117,6 +119,11 @@ class Peer:
     def ping_due_s(self) -> float:
         due_s = min(self.heard_s + self.quiet_s, self.pinged_s + PING_BUSY_S) + self.ping_later_s
         return max(due_s, self.open_pings[-1].sent_s + PING_AFTER_S) if self.open_pings else due_s
+
+    @property
+    def is_ping_regular(self) -> bool:
+        """Whether this node pings the peer every `PING_BUSY_S`, whatever else the peer sends."""
+        return self.quiet_s == PING_BUSY_S and not self.ping_later_s and not self.open_pings
 
     @property
     def close_s(self) -> float:
@@ -217,9 +224,13 @@ class Membership:
     def quiet_s(self) -> float:
         return min(max(len(self.peers) * PING_S_PER_PEER, PING_AFTER_S), PING_BUSY_S)
 
-    @property
-    def deadline_s(self) -> float | None:
-        return min([peer.deadline_s for peer in self.peers.values()], default=None)
+    def due(self, now_s: float) -> list[bytes]:
+        """Return the peers to ping or to close now. Regular pings that are nearly due go with another one."""
+        due = [i for i, peer in self.peers.items() if now_s >= peer.deadline_s]
+        if not any(self.peers[i].is_ping_regular for i in due):
+            return due
+        regular = ((i, peer) for i, peer in self.peers.items() if peer.is_ping_regular)
+        return due + [i for i, peer in regular if now_s < peer.ping_due_s <= now_s + PING_EARLY_S]
 
     def link_up(self, event: LinkUp, now: Now) -> None:
         hello, peer = event.hello, event.hello.node_id

@@ -1,5 +1,7 @@
 """When an engine pings a peer that keeps sending."""
 
+from itertools import pairwise
+
 from cluster.membership.peers import PING_BUSY_S
 from cluster.protocol.codec import FrameReader
 from cluster.protocol.messages import Ping, Pong
@@ -30,3 +32,23 @@ def test_a_late_pong_does_not_postpone_the_next_ping():
     mesh.run_until(lambda: len(pinged_s) == 2, 10)
 
     assert PING_BUSY_S - 0.1 < pinged_s[1] - pinged_s[0] < PING_BUSY_S + 0.1
+
+
+def test_a_large_mesh_pings_in_groups_and_no_more_often():
+    mesh = make(10)
+    for number in range(11, 21):
+        mesh.add(number)
+        mesh.run(0.37)
+    mesh.run(20)
+    lowest = min(mesh.nodes, key=lambda node: node.node_id)
+    pinged_s = []
+
+    def note(node, _peer, frame):
+        if node is lowest and any(isinstance(message, Ping) for message in FrameReader().feed(frame)):
+            pinged_s.append(mesh.now_s)
+        return False
+
+    mesh.lose = note
+    mesh.run(4 * PING_BUSY_S)
+    assert len(pinged_s) == 4 * 19
+    assert min(later - earlier for earlier, later in pairwise(sorted(set(pinged_s)))) > 1
