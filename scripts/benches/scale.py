@@ -18,7 +18,6 @@ from statistics import median
 
 from cluster.files import routes
 from cluster.membership.member_list import FACT_S
-from cluster.membership.peers import PING_BUSY_S
 from scripts.benches.idle import SETTLE_S, idle_cost
 from scripts.benches.latency import Rig, subscribe, time_post
 from scripts.benches.load import post_request
@@ -123,8 +122,8 @@ def join_stages(sizes: Sequence[int], code: Path | None, step: Step) -> Iterator
                 _add_nodes(made, min(NEWCOMERS, size - len(made.nodes)))
             time.sleep(AFTER_JOIN_S)
             older = list(made.nodes)
-            # Each link carries a ping in this time.
-            idle_cpu_s, idle_s = _cpu_during(older, partial(time.sleep, PING_BUSY_S))
+            # Pings come in rounds, so a short time would catch one round too many or too few.
+            idle_cpu_s, idle_s = _cpu_during(older, partial(time.sleep, IDLE_S))
             cpu_s, taken_s = _cpu_during(older, partial(_add_nodes, made, NEWCOMERS, AFTER_JOIN_S))
             yield {
                 f"join_{size}_ms": (cpu_s - idle_cpu_s * taken_s / idle_s) / NEWCOMERS * 1000,
