@@ -10,8 +10,8 @@ with the sum of its subtree, so nobody is counted twice. If a node dies, its sub
 
 from collections import Counter
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass, field
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cluster.membership.topology import Topology
@@ -38,20 +38,19 @@ SWEEP_S = 1.0
 _Key = tuple[bytes, int]
 
 
-@dataclass(slots=True, eq=False)
-class _Question:
+class _Question(Struct, eq=False):
     key: _Key  # the node where the client waits, and that node's number for the question
     asker: bytes  # the peer that asked us, or this node itself
     digests: list[bytes]
     until_s: float  # when the client stops waiting
     onward: bool  # whether each node that gets the question also asks its own peers
-    asked: frozenset[bytes]  # the nodes whose answers count
+    asked: frozenset[bytes] = frozenset()  # the nodes whose answers count
     cut: bool = False  # whether the link to the asker has ended, so that no answer can be sent
     # The last answer of each peer: for each record, how many nodes hold it.
-    reported: dict[bytes, list[int]] = field(default_factory=dict[bytes, list[int]])
+    reported: dict[bytes, list[int]] = field(default_factory=dict)
     # The peers that hold all the records, and when each first said so.
-    whole_s: dict[bytes, float] = field(default_factory=dict[bytes, float])
-    answered: list[int] = field(default_factory=list[int])  # the counts that we last sent to the asker
+    whole_s: dict[bytes, float] = field(default_factory=dict)
+    answered: list[int] = field(default_factory=list)  # the counts that we last sent to the asker
     round: int = 0  # see `Confirm.round`
     of: int = 1  # the size of the cluster when this node asked
     grows: bool = False  # whether nodes that are reached later count too
@@ -62,10 +61,12 @@ class _Question:
         confirm = Confirm(*self.key, b"".join(self.digests), left_ms, self.onward, self.round)
         return [Send(peer, confirm) for peer in peers]
 
-    def counts(self, holdings: Holdings) -> list[int]:
-        reports = self.reported.values()
-        sums = (int(holdings.has(d)) + sum(r[i] for r in reports) for i, d in enumerate(self.digests))
-        return [min(count, NODES_MAX) for count in sums]
+    def other_holders(self, index: int) -> int:
+        """Return how many other nodes have confirmed the record at this index of `digests`."""
+        count = 0
+        for report in self.reported.values():
+            count += report[index]
+        return count
 
 
 class Confirmations:
@@ -141,10 +142,13 @@ class Confirmations:
     def counts(self, number: int) -> tuple[list[int], int]:
         """Return the holders of each record, and the size of the cluster."""
         question = self._questions[self._node_id, number]
-        counts = question.counts(self._holdings)
-        pairs = zip(counts, [self._holdings.has(d) for d in question.digests], strict=True)
-        # If this node has lost a record, return 0 for it: other nodes have probably lost it too.
-        return [min(count, question.of) if is_held else 0 for count, is_held in pairs], question.of
+        counts: list[int] = []
+        for index, digest in enumerate(question.digests):
+            if self._holdings.has(digest):
+                counts.append(min(1 + question.other_holders(index), question.of))
+            else:  # This node has lost the record, so other nodes have probably lost it too.
+                counts.append(0)
+        return counts, question.of
 
     def arrivals(self, number: int) -> dict[bytes, float] | None:
         """Return when each node confirmed all records. None with `onward`, where answers are sums."""
@@ -153,8 +157,8 @@ class Confirmations:
 
     # --- events -----------------------------------------------------------------------------------------
 
-    def holdings_changed(self, digests: Iterable[bytes]) -> list[Effect]:
-        if not self._by_digest:
+    def holdings_changed(self, digests: Collection[bytes]) -> list[Effect]:
+        if not self._by_digest or self._by_digest.keys().isdisjoint(digests):
             return []
         touched = dict.fromkeys(q for d in digests for q in self._by_digest.get(d, ()))
         return [effect for question in touched for effect in self._answer(question)]
@@ -173,15 +177,19 @@ class Confirmations:
         digests = split_digests(message.digests)
         if message.origin == self._node_id or not self._make_space(peer, len(digests), message.onward):
             return []
-        others = frozenset(self._peers) - {peer, message.origin} if message.onward else frozenset[bytes]()
         until_s = now.s + min(message.life_ms / 1000, TTL_S_MAX)
-        question = _Question(key, peer, digests, until_s, message.onward, others)
+        question = _Question(key, peer, digests, until_s, message.onward)
+        if message.onward:
+            question.asked = frozenset(self._peers) - {peer, message.origin}
         question.answered, question.round = [0] * len(digests), message.round
         self._add(question)
         self._sweep_s = self._sweep_s or now.s + SWEEP_S
+        effects = self._answer(question)
         if message.round:
-            return self._answer(question) + self._pass_on(question, now)
-        return self._answer(question) + question.ask((p for p in self._peers if p in others), now)
+            effects += self._pass_on(question, now)
+        elif question.asked:
+            effects += question.ask((p for p in self._peers if p in question.asked), now)
+        return effects
 
     def _pass_on(self, question: _Question, now: Now) -> list[Effect]:
         children = self._topology.children(question.key[0])
@@ -250,7 +258,9 @@ class Confirmations:
         if question.asker == self._node_id:
             return [NotifyWaiter(question.key[1])]
         self._changed.pop(question, None)
-        counts = question.counts(self._holdings)
+        counts: list[int] = []
+        for index, digest in enumerate(question.digests):
+            counts.append(min(int(self._holdings.has(digest)) + question.other_holders(index), NODES_MAX))
         if question.cut or counts == question.answered:
             return []
         question.answered = counts

@@ -43,6 +43,7 @@ from cluster.tables.exchange import Exchange
 from cluster.tokens.table import TokenTable
 
 _TO_ONE_PEER = io.Send | io.SendRecords | io.SendPage | io.SendEntries | io.CloseLink
+_SIGN_OF_LIFE = m.Ping | m.Pong | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -476,7 +477,7 @@ class Engine:
         if peer not in self._peers:
             return []  # we have already closed the link
         self.membership.heard(peer, now, is_part=message is None)
-        if (message is None or isinstance(message, m.Ping | m.Pong)) and self.membership.peers[peer].is_slow:
+        if isinstance(message, _SIGN_OF_LIFE) and self.membership.peers[peer].is_slow:
             self._dissemination.alive(peer)  # Its `Alive` may have overtaken its pushes.
         match message:
             case None:

@@ -59,7 +59,7 @@ class Intake:
                     return
                 if isinstance(message, (Push, Page)):
                     self._admit(link, message, slice(start, start + ADMIT_RECORDS))
-                elif isinstance(message, Have | OpenLine):
+                elif isinstance(message, (Have, OpenLine)):
                     self._about_files(link.peer, message)
                 else:
                     self._feed(MessageReceived(link.peer, message))

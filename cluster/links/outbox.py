@@ -178,6 +178,9 @@ class Outbox:
             if bytes_left > 0:
                 parts.append(encode(self._next_entries()))
             return b"".join(parts)
+        if not (self._pushes_bytes or self._has_requests or self._page):
+            self.write_turn = WriteTurn.PUSHES
+            return b"".join(parts)
         urgent = self._take_pushes(self._urgent, BATCH_BYTES)
         if bytes_left > 0:
             return b"".join(parts + urgent + self._take_others(bytes_left, has_control=bool(parts)))

@@ -195,7 +195,7 @@ class Waiter:
             self._waiters.confirmed()
         target = of if self._wanted is None else min(self._wanted, of)
         # The count is 0 if this node itself no longer holds the record.
-        if all(count >= target or count == 0 for count in counts):
+        if min(filter(None, counts), default=target) >= target:
             self._open.discard(question)
             if not self._open:
                 self._settled.notify()
@@ -204,6 +204,8 @@ class Waiter:
 
     async def wait(self) -> None:
         """Return when `satisfied`, at the timeout, or at shutdown."""
+        if self.satisfied:  # Peers often answer before the disk does, and a timeout is costly to set.
+            return
         with trio.move_on_at(trio.current_time() + self._end_s - self._waiters.clock().s):
             while self._open and not self._waiters.closing:  # a loop, because a count can also fall again
                 await self._settled.wait()
