@@ -7,8 +7,9 @@ link with the other end. An author that has one finds the difference by its own 
 failed unnoticed, so two of each node's peers, its *delegates*, send it their whole table.
 
 A node that joins a mesh names only a part of it at first, and each node of that part would forward to all the
-rest. So an entry that only adds links is left to its author's delegates, wherever both have a link. An entry
-that drops a link is forwarded by all, because the same fault may have hit the delegates.
+rest. So a receiver leaves an entry to the author's delegates if it only adds links among the receiver's own
+peers. Every peer reaches those through the receiver anyway, so no receipt misses a node if both delegates
+fail. Any other entry is forwarded by all.
 
 Entries are numbered from 1. That needs no clock, because a node has a new id after each start.
 """
@@ -135,12 +136,16 @@ class LinkState:
         self._topology.stopped(split_node_ids(entry.stopped))
         named = self._topology.neighbours(author)
         unnamed = [i for i in self._peers if i not in named and i not in (sender, author)]
-        if unnamed and sender == author and named > named_before:
+        if unnamed and sender == author and self._adds_only_links_to_peers(named_before, named):
             served = self._served_by_others(author)
             unnamed = [i for i in unnamed if i not in served]
         for peer in unnamed:
             if LINKS_FEATURE in self._peers[peer].hello.features:
                 self._owed.setdefault(peer, {})[author] = sender
+
+    def _adds_only_links_to_peers(self, before: frozenset[bytes], after: frozenset[bytes]) -> bool:
+        """Whether an author's neighbours have only grown, and only by this node and its peers."""
+        return after > before and after - before <= {self._node_id, *self._peers}
 
     def _served_by_others(self, author: bytes) -> frozenset[bytes]:
         """Return the nodes to which all delegates of `author` forward its entry, unless this node is one."""

@@ -94,7 +94,8 @@ def test_only_a_few_nodes_tell_the_rest_of_a_newcomer():
     assert heard["Links"] < 20  # Eleven nodes send their own entries. If all forwarded too, it would be 39.
 
 
-def test_a_lost_link_is_heard_of_although_both_delegates_are_cut_off():
+def with_cut_delegates():
+    """Return a mesh in which the observer lacks a link to the author, and has just lost its delegates."""
     world = World(1, (0.001, 0.01), multicast=False)
     author, observer, *others = [
         Host(world, machine, (MACHINES[0].address, MACHINES[2].address)) for machine in MACHINES[:6]
@@ -102,9 +103,22 @@ def test_a_lost_link_is_heard_of_although_both_delegates_are_cut_off():
     world.walls = {frozenset((author.address, observer.address))}
     world.run(5)
     assert author.node_id not in observer.engine.membership.peers
-    *delegates, _, victim = sorted(others, key=lambda host: (host.node_id < author.node_id, host.node_id))
+    others.sort(key=lambda host: (host.node_id < author.node_id, host.node_id))
+    world.walls |= {frozenset((host.address, observer.address)) for host in others[:2]}
+    return world, author, observer, others
 
-    world.walls |= {frozenset((host.address, observer.address)) for host in delegates}
-    victim.crash(power=True)
+
+def test_a_lost_link_is_heard_of_although_both_delegates_are_cut_off():
+    world, author, observer, others = with_cut_delegates()
+    others[-1].crash(power=True)
     world.run(0.2)
     assert len(observer.engine.topology.neighbours(author.node_id)) == 3
+
+
+def test_a_node_behind_the_author_counts_although_both_delegates_are_cut_off():
+    world, author, observer, others = with_cut_delegates()
+    hidden = MACHINES[-1]
+    world.walls |= {frozenset((hidden.address, host.address)) for host in (observer, *others)}
+    Host(world, hidden, (author.address,))
+    world.run(0.3)
+    assert observer.engine.size == 7
