@@ -252,6 +252,7 @@ class JournalWriter:
         try:
             while self._wait_for_work():
                 begun_s = self._begun_s = time.monotonic()
+                is_last_try = self._closing.is_set()
                 with self._file_lock:
                     try:
                         self._write()
@@ -261,7 +262,7 @@ class JournalWriter:
                         self._close_file()  # the next attempt opens the file again
                 self._begun_s = math.inf
                 self.on_change()
-                if self._error and self._closing.is_set():
+                if self._error and is_last_try:
                     return
                 pause_s = RETRY_S if self._error else begun_s + COMMIT_EVERY_S - time.monotonic()
                 self._closing.wait(max(pause_s, 0.0))

@@ -5,13 +5,14 @@ tests/contracts has the tests that every store must pass.
 """
 
 import sqlite3
+import threading
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from storage import IdTaken, Inserted, MemoryStore, StoreLimits, open_store
-from storage.journal.file import TRANSACTION_RECORDS_MAX
+from storage.journal.file import TRANSACTION_RECORDS_MAX, JournalFile
 from tests.storage.journals import (
     T0,
     TTL_MS,
@@ -163,3 +164,22 @@ def test_a_journal_without_a_lifetime_is_refused(tmp_path: Path, ttl_ms: int) ->
     with pytest.raises(ValueError, match="ttl_ms"):
         open_store(ttl_ms, None, tmp_path, T0)
     open_journal(tmp_path).close()
+
+
+def test_a_write_that_fails_as_the_store_closes_is_tried_once_more(tmp_path, monkeypatch):
+    store = open_journal(tmp_path)
+    commit = JournalFile.commit
+    is_writing = threading.Event()
+
+    def fail_once(*_):
+        monkeypatch.setattr(JournalFile, "commit", commit)
+        is_writing.set()
+        store.writer._closing.wait()
+        raise sqlite3.OperationalError("disk I/O error")
+
+    monkeypatch.setattr(JournalFile, "commit", fail_once)
+    store.add(make_record(1), T0)
+    is_writing.wait()
+    store.close()
+    with closing(open_journal(tmp_path)) as reopened:
+        assert held(reopened) == [make_record(1)]
