@@ -151,7 +151,7 @@ def test_other_addresses_of_a_linked_name_are_tried_slowly() -> None:
 @pytest.mark.heavy
 def test_a_join_address_is_dialled_for_ever_with_growing_pauses() -> None:
     """The pauses grow from half a second to half a minute and not further, even after a week."""
-    table = candidates("join:1")
+    table = candidates("join:1", linked={node(1)})  # Without any link, the pauses stay short.
     table.tick(now(0))
     at_s, last_s, pauses = 0.0, 0.0, list[float]()
     while at_s < 7 * 86400:
@@ -162,7 +162,7 @@ def test_a_join_address_is_dialled_for_ever_with_growing_pauses() -> None:
             table.dial_failed(DialFailed("10.0.0.1:1", "connection refused"), now(at_s))
         at_s = max(table.deadline_s or 0, at_s + 0.01)
 
-    assert max(pauses) <= BACKOFF_S_MAX + 0.02
+    assert BACKOFF_S_MAX / 2 < max(pauses) <= BACKOFF_S_MAX + 0.02
     assert BACKOFF_S_MIN / 2 <= pauses[1] <= BACKOFF_S_MIN + 0.02
     assert len(pauses) > 7 * 86400 / BACKOFF_S_MAX
 
