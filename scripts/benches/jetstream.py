@@ -48,7 +48,7 @@ def jetstream_cases() -> list[Case]:
     return [
         Case("JetStream", _measure_jetstream),
         Case("dayfly", partial(_measure_dayfly, "")),
-        Case("dayfly, wait=2", partial(_measure_dayfly, "?wait=2&timeout=15s")),
+        Case("dayfly, wait=2", partial(_measure_dayfly, "?wait=2")),
     ]
 
 
@@ -111,6 +111,8 @@ def _measure_dayfly(query: str, step: Step) -> Figures:
 def _post(port: int, query: str, load: Load, waves: list[bytes]) -> None:
     is_batch = load.in_flight == BATCH_RECORDS
     mimetype = "application/x-ndjson" if is_batch else "application/json"
+    if query and is_batch:  # A single post keeps the default timeout, or it would leave the fast path.
+        query += "&timeout=15s"
     with ExitStack() as stack:
         clients = [
             stack.enter_context(closing(Client(port))) for _ in range(1 if is_batch else load.in_flight)
