@@ -51,7 +51,10 @@ FIXES = {
     "encrypted": _SAME_KEY,
 }
 
-_LOG_IN = "run doctor on the node's machine as its user, or give a --token that may read everything"
+_LOG_IN = (
+    "give a --token that may read everything, or run doctor on the node's machine as its user,"
+    " without --node or a URL"
+)
 # The advice for each error code with which the node can refuse doctor's requests.
 REFUSAL_FIXES = {
     "auth-required": _LOG_IN,

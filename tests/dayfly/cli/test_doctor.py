@@ -417,6 +417,7 @@ def test_a_node_that_wants_credentials_is_told_from_one_that_is_not_there() -> N
         without = doctor(node, "--node", node.url)
         assert (without.code, level(without)["bad"]) == (1, {"node"})
         assert "--token" in without.lines[0]["fix"]
+        assert "without --node or a URL" in without.lines[0]["fix"], "this user is on the machine already"
         assert doctor(node, "--node", node.url, "--token", "secret", "--quiet").code == 0
 
 
