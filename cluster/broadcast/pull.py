@@ -181,10 +181,10 @@ class Pull:
             if entry is None:
                 continue
             origins[digest] = entry.origin
-            if entry.asked is not None:
-                self._delivered_s[entry.asked] = now_s
-            else:
+            if entry.asked is None:
                 heard_s = min(heard_s, entry.heard_s)
+            elif entry.origin != FACTS:  # Member facts never end, and would hide a dropped request for good.
+                self._delivered_s[entry.asked] = now_s
         if heard_s < now_s:
             self._gap_s = max(now_s - heard_s, self._gap_s * GAP_FADE)
         return origins

@@ -25,6 +25,7 @@ from cluster.broadcast.pull import (
     Pull,
     PullRequest,
 )
+from cluster.protocol.messages import FACTS
 from tests.cluster.links.fakes import lan_peers
 
 A, B, C = (bytes([i]) * 16 for i in (1, 2, 3))
@@ -325,3 +326,14 @@ def test_a_full_store_stops_all_requests_for_a_while() -> None:
     assert len(pull) == 0
     assert pull.paused(5.0 + FULL_PAUSE_S - 0.1)
     assert not pull.paused(5.0 + FULL_PAUSE_S)
+
+
+def test_member_facts_do_not_hide_that_a_request_was_dropped():
+    pull = Pull(PEERS)
+    pull.announced(A, b"", [digest(1)], 10.0, at_once=True)
+    pull.tick(10.0)
+    pull.announced(A, FACTS, [digest(2)], 12.0, at_once=True)
+    pull.tick(12.0)
+    pull.arrived([digest(2)], 12.1)
+
+    assert wants(pull.tick(10.0 + ASK_TIMEOUT_S)) == {A: [digest(1)]}
