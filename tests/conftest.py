@@ -66,6 +66,9 @@ TOGETHER = {
 }
 """Files that run one after another in one process, because they share a browser or keep a core busy."""
 
+SHARED_RUNS = ("sim/test_scale.py", "sim/test_seeds.py")
+"""Simulations whose tests read the same runs. Each further process would have to repeat those runs."""
+
 IN_CI = os.environ.get("CI", "") not in ("", "0", "false")
 
 HEAVY_IMPORTS = {
@@ -108,7 +111,7 @@ def _path(test_id: str) -> str:
 def _part(test_id: str) -> str:
     """Return a name that all tests share which must run in the same process."""
     path = _path(test_id)
-    if path.startswith(("planted/", "sim/")) and path != "sim/test_scale.py":
+    if path.startswith(("planted/", "sim/")) and path not in SHARED_RUNS:
         return test_id  # long files, whose tests share nothing
     return next((part for start, part in TOGETHER.items() if path.startswith(start)), path)
 
