@@ -195,7 +195,7 @@ class Waiter:
             self._waiters.confirmed()
         target = of if self._wanted is None else min(self._wanted, of)
         # The count is 0 if this node itself no longer holds the record.
-        if min(filter(None, counts), default=target) >= target:
+        if all(count >= target or count == 0 for count in counts):
             self._open.discard(question)
             if not self._open:
                 self._settled.notify()
