@@ -36,7 +36,7 @@ def doctor(
     \b
     dayfly doctor                 check the node that `dayfly up` has started
     dayfly doctor --http 8081     check the node at another port
-    dayfly doctor --http https://NAME   check a node behind a proxy
+    dayfly doctor --http https://NAME --token TOKEN   check through a proxy
 
     If the node does not start, use the same flags as for `dayfly up`. The exit code is 0 if nothing is bad, 1
     if something is bad, and 3 if no node answers.
