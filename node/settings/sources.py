@@ -23,6 +23,9 @@ SHARED_FOLDER = Path("/etc/dayfly")
 
 _OLD_PORTS, _OLD_HOSTS = ("BROADCASTER_HTTP_PORT", "READER_HTTP_PORT"), "BROADCASTER_HOST_LIST"
 
+_SETTINGS_BY_KEY = {setting.key: setting for setting in SETTINGS}
+_VARIABLES = {name for setting in SETTINGS for name in setting.envs}
+
 _NEXT_TARGET = re.compile(r",\s*(?=[a-z0-9+]{2,9}://|file:)")
 
 
@@ -94,7 +97,7 @@ def _old_variables(
 
 def read_setting(gathered: Mapping[str, Sequence[SettingText]], key: str) -> Any:
     """Parse one setting. Raises ConfigError."""
-    (setting,) = [s for s in SETTINGS if s.key == key]
+    setting = _SETTINGS_BY_KEY[key]
     parsed: list[Any] = []
     for given in gathered[key]:
         try:
@@ -119,7 +122,7 @@ def read_setting(gathered: Mapping[str, Sequence[SettingText]], key: str) -> Any
 
 def setting_label(key: str, source: str) -> str:
     """Name a setting as the user wrote it: `--ttl`, `DAYFLY_TTL` or `ttl in dayfly.toml`."""
-    named = source.startswith(("--", *_OLD_PORTS, _OLD_HOSTS)) or any(source in s.envs for s in SETTINGS)
+    named = source.startswith(("--", *_OLD_PORTS, _OLD_HOSTS)) or source in _VARIABLES
     return source if named else f"{key} in {source}"
 
 
