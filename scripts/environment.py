@@ -77,6 +77,9 @@ def prepare(kind: str) -> None:
         _step("making .venv", [sys.executable, "-m", "venv", "--clear", str(VENV)])
         version = _version_here()
     pip = [str(PYTHON), "-I", "-m", "pip", "--disable-pip-version-check", "--no-input", "install"]
+    if kind != "runtime":
+        # The tests import only a small part of these packages, and Python compiles that part on first use.
+        pip.append("--no-compile")
     _step("installing the packages", [*pip, "--require-hashes", "-r", str(LOCKS[kind])])
     for each in LOCKS:
         _stamp_path(each).write_text(_stamp(each, version))
