@@ -7,6 +7,7 @@ import ast
 import importlib.metadata
 import re
 import sys
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
@@ -130,7 +131,6 @@ PLATFORM_FILES = {"storage/system.py", "cluster/system.py", "node/system.py", "n
 FUNCTION_LINES_MAX = 60
 
 Rule = Callable[[str, ast.Module], Iterator[str]]
-Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 @cache
@@ -155,26 +155,47 @@ def part_of(name: str) -> str:
 
 
 @cache
-def nodes_of(tree: ast.AST) -> list[ast.AST]:
-    """Return all nodes of a tree. Walking it anew for each rule would take most of the time."""
-    return list(ast.walk(tree))
+def nodes_by_type(tree):
+    """Sort the nodes of a tree by type. Walking it anew for each rule would take most of the time."""
+    nodes = defaultdict(list)
+    for node in ast.walk(tree):
+        nodes[type(node)].append(node)
+    return nodes
+
+
+def nodes_of(tree, *types):
+    return [node for each in types for node in nodes_by_type(tree)[each]]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _forget_the_trees():
+    """Free about a million objects, which each later garbage collection in this process would visit."""
+    yield
+    parsed.cache_clear()
+    nodes_by_type.cache_clear()
 
 
 def imported(tree: ast.AST) -> Iterator[str]:
     """Yield the dotted name of every import. `from m import n` gives `m.n`."""
-    for node in nodes_of(tree):
+    for node in nodes_of(tree, ast.Import, ast.ImportFrom):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
+        else:
             module = "." * node.level + (node.module or "")
             yield from (f"{module}.{alias.name}" for alias in node.names)
 
 
 def called(tree: ast.AST) -> Iterator[tuple[str, ast.Call]]:
     """Yield every call of a dotted name, with that name."""
-    for node in nodes_of(tree):
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name | ast.Attribute):
+    for node in nodes_of(tree, ast.Call):
+        if isinstance(node.func, ast.Name | ast.Attribute):
             yield ast.unparse(node.func), node
+
+
+def last_two_names(node: ast.Attribute) -> str:
+    """Return `b.c` for `a.b.c`, and `.c` for `b().c`."""
+    owner = getattr(node.value, "attr", getattr(node.value, "id", ""))
+    return f"{owner}.{node.attr}"
 
 
 # --- the rules ------------------------------------------------------------------------------------------
@@ -237,8 +258,8 @@ def reaches_into_the_engine(path: str, tree: ast.Module) -> Iterator[str]:
     """Other packages go through `ClusterService`."""
     if path.startswith("cluster/"):
         return
-    for node in nodes_of(tree):
-        if isinstance(node, ast.Attribute) and ast.unparse(node).endswith("cluster.engine"):
+    for node in nodes_of(tree, ast.Attribute):
+        if last_two_names(node).endswith("cluster.engine"):
             yield "reaches into cluster.engine"
 
 
@@ -262,11 +283,10 @@ def reads_the_wall_clock(path: str, tree: ast.Module) -> Iterator[str]:
     """Only a few files read the wall clock, so that all parts of a node use the same time."""
     if path in WALL_CLOCK_READERS or path.startswith("dayfly/demo/"):
         return
-    for node in nodes_of(tree):
-        if isinstance(node, ast.Attribute):
-            name = ".".join(ast.unparse(node).split(".")[-2:])
-            if name in WALL_CLOCK:
-                yield f"reads the wall clock by {name}"
+    for node in nodes_of(tree, ast.Attribute):
+        name = last_two_names(node)
+        if name in WALL_CLOCK:
+            yield f"reads the wall clock by {name}"
     for name in imported(tree):
         if name in WALL_CLOCK:
             yield f"imports {name}"
@@ -274,8 +294,8 @@ def reads_the_wall_clock(path: str, tree: ast.Module) -> Iterator[str]:
 
 def computes_the_end_of_a_record(path: str, tree: ast.Module) -> Iterator[str]:
     """A record can have its own TTL, so only `Record.ends_at` knows when it expires."""
-    for node in nodes_of(tree):
-        if isinstance(node, ast.BinOp) and isinstance(node.op, ast.Add):
+    for node in nodes_of(tree, ast.BinOp):
+        if isinstance(node.op, ast.Add):
             names = {getattr(n, "attr", getattr(n, "id", "")) for n in ast.walk(node)}
             if "time_stamp" in names and any("ttl" in name for name in names):
                 yield f"adds the TTL to a time stamp in line {node.lineno}; use `ends_at`"
@@ -288,9 +308,9 @@ def depends_on_the_platform(path: str, tree: ast.Module) -> Iterator[str]:
     for name in imported(tree):
         if name in PLATFORM_NAMES or name.split(".")[0] in PLATFORM_NAMES:
             yield f"imports {name}; use the layer's system.py"
-    aliases = {n.asname: n.name for n in nodes_of(tree) if isinstance(n, ast.alias) and n.asname}
-    for node in nodes_of(tree):
-        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
+    aliases = {n.asname: n.name for n in nodes_of(tree, ast.alias) if n.asname}
+    for node in nodes_of(tree, ast.Attribute):
+        if isinstance(node.value, ast.Name):
             name = f"{aliases.get(node.value.id, node.value.id)}.{node.attr}"
             if name in PLATFORM_NAMES:
                 yield f"reads {name} in line {node.lineno}; use the layer's system.py"
@@ -315,15 +335,13 @@ def uses_the_locale_encoding(path: str, tree: ast.Module) -> Iterator[str]:
 
 def repeats_a_group_possessively(path: str, tree: ast.Module) -> Iterator[str]:
     """Python 3.11.2, which Debian 12 ships, can match `(?:x)*+` wrongly. `(?>x)*+` means the same."""
-    for node in nodes_of(tree):
+    for node in nodes_of(tree, ast.JoinedStr, ast.Constant):
         if isinstance(node, ast.JoinedStr):
             pattern = "".join(part.value for part in node.values if isinstance(part, ast.Constant))
-        elif isinstance(node, ast.Constant) and isinstance(node.value, bytes):
+        elif isinstance(node.value, bytes):
             pattern = node.value.decode("latin-1")
-        elif isinstance(node, ast.Constant):
-            pattern = str(node.value)
         else:
-            continue
+            pattern = str(node.value)
         opened: list[str] = []
         for token in re.findall(r"\\.|\(\?>|\(|\)[*+?]\+|\)", pattern):
             if token.startswith("("):
@@ -336,9 +354,8 @@ def repeats_a_group_possessively(path: str, tree: ast.Module) -> Iterator[str]:
 
 def is_too_long(path: str, tree: ast.Module) -> Iterator[str]:
     """A constructor may be longer, because a list of parts has no natural place for a cut."""
-    functions = [node for node in nodes_of(tree) if isinstance(node, Function) and node.name != "__init__"]
-    for node in functions:
-        if (node.end_lineno or 0) - node.lineno >= FUNCTION_LINES_MAX:
+    for node in nodes_of(tree, ast.FunctionDef, ast.AsyncFunctionDef):
+        if node.name != "__init__" and (node.end_lineno or 0) - node.lineno >= FUNCTION_LINES_MAX:
             yield f"{node.name} has {(node.end_lineno or 0) - node.lineno + 1} lines"
 
 

@@ -95,48 +95,46 @@ def test_it_has_a_short_plain_name(validator: Validator, accepted: Record) -> No
     assert len(validator.name) <= 64
 
 
-@every_validator
+# Drawing a record costs far more than checking it, so all validators share the examples of these tests.
+
+
 @given(record=records, wall_ms=walls)
-def test_an_objection_has_a_known_code_and_a_reason(
-    validator: Validator, accepted: Record, record: Record, wall_ms: int
-) -> None:
+def test_an_objection_has_a_known_code_and_a_reason(record: Record, wall_ms: int) -> None:
     """Every code belongs to an HTTP status from 400 to 499. No record makes a validator raise."""
-    verdict = validator.check(record, wall_ms)
-    if verdict.outcome is Outcome.ACCEPT:
-        assert (verdict.code, verdict.reason) == ("", "")
-    else:
-        assert 400 <= STATUS_BY_CODE[verdict.code] < 500
-        assert 0 < len(verdict.reason) <= 200
-        assert "\n" not in verdict.reason
+    for name, (validator, _) in VALIDATORS.items():
+        verdict = validator.check(record, wall_ms)
+        if verdict.outcome is Outcome.ACCEPT:
+            assert (verdict.code, verdict.reason) == ("", ""), name
+        else:
+            assert 400 <= STATUS_BY_CODE[verdict.code] < 500, name
+            assert 0 < len(verdict.reason) <= 200, name
+            assert "\n" not in verdict.reason, name
 
 
-@every_validator
 @given(record=records, wall_ms=walls)
-def test_the_same_record_and_time_give_the_same_verdict(
-    validator: Validator, accepted: Record, record: Record, wall_ms: int
-) -> None:
+def test_the_same_record_and_time_give_the_same_verdict(record: Record, wall_ms: int) -> None:
     """All nodes must come to the same verdict. So it must not depend on earlier records or on the
     instance.
     """
-    first = say(validator.check(record, wall_ms))
-    validator.check(accepted, T0)
-    assert say(validator.check(record, wall_ms)) == first
     twin = Record.of(*copy.deepcopy((record.id, record.raw, record.signature)), record.time_stamp)
-    assert say(copy.deepcopy(validator).check(twin, wall_ms)) == first
+    for name, (validator, accepted) in VALIDATORS.items():
+        first = say(validator.check(record, wall_ms))
+        validator.check(accepted, T0)
+        assert say(validator.check(record, wall_ms)) == first, name
+        assert say(copy.deepcopy(validator).check(twin, wall_ms)) == first, name
 
 
-@pytest.mark.parametrize("name", [name for name in VALIDATORS if "chain" not in name])
 @given(some=st.lists(st.just(None) | records, max_size=4), wall_ms=st.just(T0) | walls)
-def test_check_many_gives_the_same_verdicts_as_check(
-    name: str, some: list[Record | None], wall_ms: int
-) -> None:
+def test_check_many_gives_the_same_verdicts_as_check(some: list[Record | None], wall_ms: int) -> None:
     """A validator that checks many records at once must not accept any that `check` would refuse."""
-    validator, accepted = VALIDATORS[name]
-    many = [accepted if record is None else record for record in some]
-    each = [validator.check(record, wall_ms) for record in many]
-    assert ValidatorChain((validator,)).check_many(many, wall_ms) == each
-    if isinstance(validator, ManyValidator) and validator.all_pass(many, wall_ms):
-        assert each == [ACCEPT] * len(many)
+    for name, (validator, accepted) in VALIDATORS.items():
+        if "chain" in name:
+            continue
+        many = [accepted if record is None else record for record in some]
+        each = [validator.check(record, wall_ms) for record in many]
+        assert ValidatorChain((validator,)).check_many(many, wall_ms) == each, name
+        if isinstance(validator, ManyValidator) and validator.all_pass(many, wall_ms):
+            assert each == [ACCEPT] * len(many), name
 
 
 @every_validator

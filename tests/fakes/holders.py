@@ -23,6 +23,7 @@ def holders(needle: str, size_min: int) -> list[str]:
                 if each is not seen and not texts.isdisjoint(map(id, _referents([each]))):
                     found.append(type(each).__name__)
         level = new
+    gc.freeze()  # Otherwise each later collection in this process would visit all modules and tests.
     return found
 
 
