@@ -121,6 +121,18 @@ def test_a_node_whose_store_becomes_full_gives_its_job_back() -> None:
     until(world, "ready", 60)
 
 
+def test_others_remove_the_output_of_a_node_that_became_too_full_to_end_its_try() -> None:
+    """The store has room for the video, the claim and one file, and for no further tombstone."""
+    world = World(1)
+    full = Studio(world, Machine("10.0.0.1:7946", limits=StoreLimits(3)))
+    full.upload("video")
+    world.run(20)
+    assert full.kept("/out/")
+    Studio(world, Machine("10.0.0.2:7946"))
+    until(world, "ready", 60)
+    assert world.run_until(lambda: not violations(world), 60, every_s=1), violations(world)
+
+
 def test_after_a_split_one_result_stays_and_nothing_of_the_other() -> None:
     world, nodes = started()
     nodes[0].upload("video", 20)

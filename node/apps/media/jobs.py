@@ -342,12 +342,20 @@ class JobScheduler:
             if name.startswith(("out/", "done/")) and (attempt := name.split("/")[1]) != winner:
                 losers.setdefault(attempt, []).append(name)
         for attempt, names in losers.items():
-            node, done = attempt.partition("-")[2], self._job_index.held(job.id_of(f"done/{attempt}"))
+            done = self._job_index.held(job.id_of(f"done/{attempt}"))
             if done is not None or f"end/{attempt}" in job.records:
                 yield from names
             # Files arrive before their `done`. First retract that, so that it cannot win without them.
-            elif node in job.gone or (node == self._node and job not in self.running):
+            elif self._is_abandoned(job, attempt):
                 yield f"done/{attempt}"
+
+    def _is_abandoned(self, job: Job, attempt: str) -> bool:
+        """Return whether an attempt has stopped, although no record tells its outcome."""
+        number, _, node = attempt.partition("-")
+        # A node with a full store can retract its claim, but cannot add a tombstone for its `done`.
+        if self._job_index.is_retracted(job.id_of(f"try/{number}")):
+            return True
+        return node in job.gone or (node == self._node and job not in self.running)
 
     def _post(self, job: Job, name: str, fact: JobFact, now: Now) -> bool:
         return self._executor.post(self._job_index.record(job, name, fact, now.wall_ms))
