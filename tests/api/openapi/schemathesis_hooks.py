@@ -12,6 +12,8 @@ EXCUSED = [
     ("", 410, "retracted"),
     ("GET ", 416, "range"),
     (r"\S+ /v1/(videos|jobs)", 415, "not-media"),
+    # An id may look like a path or URL. Such a value is refused only if no file has it as its id.
+    ("POST /v1/jobs", 400, "file_path cannot be a path or URL"),
     # Limits are in bytes, and maxLength counts characters. A file's name may come from its id or its form.
     ("", 400, "the name of the file"),
     ("", 413, "id is too long"),
