@@ -1,11 +1,13 @@
 """Clients that read large answers slowly leave places for other requests."""
 
+import gc
 import json
 from contextlib import ExitStack, asynccontextmanager
 
 import pytest
 import trio
 
+from api.errors import Problem
 from api.http.limits import HttpLimits
 from tests.api import rawhttp
 from tests.api.live import live, post
@@ -51,6 +53,22 @@ async def test_only_large_answers_are_refused_until_the_place_is_free(first):
         await stalled.reset()
         await it.server.all_closed()
         assert await status(it, "/v1/records?prefix=medium/") == 200
+
+
+async def test_a_refused_list_is_freed_without_the_garbage_collector():
+    """The refusal's traceback holds what was read of the list, and a node seldom collects garbage."""
+
+    def refusals():
+        return sum(type(each) is Problem for each in gc.get_objects())
+
+    async with beside_stalled_reader() as (it, _):
+        gc.disable()
+        try:
+            before = refusals()
+            assert await status(it, "/listAllRecentData") == 503
+            await eventually(lambda: refusals() <= before)
+        finally:
+            gc.enable()
 
 
 async def test_a_large_poll_of_a_topic_is_refused_on_the_fast_path_too():
