@@ -77,8 +77,8 @@ def prepare(kind: str) -> None:
         _step("making .venv", [sys.executable, "-m", "venv", "--clear", str(VENV)])
         version = _version_here()
     pip = [str(PYTHON), "-I", "-m", "pip", "--disable-pip-version-check", "--no-input", "install"]
-    if kind != "runtime":
-        # The tests import only a small part of these packages, and Python compiles that part on first use.
+    if kind == "dev":
+        # The quick tests import only a small part of these packages, which Python compiles on first use.
         pip.append("--no-compile")
     _step("installing the packages", [*pip, "--require-hashes", "-r", str(LOCKS[kind])])
     for each in LOCKS:
