@@ -133,6 +133,22 @@ def test_others_remove_the_output_of_a_node_that_became_too_full_to_end_its_try(
     assert world.run_until(lambda: not violations(world), 60, every_s=1), violations(world)
 
 
+def test_a_retracted_claim_does_not_undo_the_only_result_while_that_is_on_its_way(monkeypatch) -> None:
+    """Both sides of a split can claim the same number, so the tombstone may be that of another attempt."""
+    world, nodes = started(2)
+    nodes[0].upload("video", 20)
+    first = busy(world)
+    (other,) = (node for node in nodes if node is not first)
+    post = first.post
+    monkeypatch.setattr(first, "post", lambda record: "/done/" in record.id or post(record))
+    monkeypatch.setattr(first.scheduler, "poll", lambda *_: None)
+    assert world.run_until(lambda: other.kept("/out/") and not first.scheduler.running, 30)
+    files = other.kept("/out/")
+    other.retract_own(*other.kept("/try/"))
+    world.run(15)
+    assert files <= other.kept("/out/")
+
+
 def test_after_a_split_one_result_stays_and_nothing_of_the_other() -> None:
     world, nodes = started()
     nodes[0].upload("video", 20)

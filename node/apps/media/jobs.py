@@ -353,7 +353,8 @@ class JobScheduler:
         """Return whether an attempt has stopped, although no record tells its outcome."""
         number, _, node = attempt.partition("-")
         # A node with a full store can retract its claim, but cannot add a tombstone for its `done`.
-        if self._job_index.is_retracted(job.id_of(f"try/{number}")):
+        # Concurrent claims share their id, so this attempt may yet succeed. Keep it until a result exists.
+        if winner_of(job) and self._job_index.is_retracted(job.id_of(f"try/{number}")):
             return True
         return node in job.gone or (node == self._node and job not in self.running)
 
