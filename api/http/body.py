@@ -226,7 +226,6 @@ class LeanHTTP(TrioASGIHTTPConnection):
         except (StoreUnreadable, Problem) as error:
             problem = error if isinstance(error, Problem) else unreadable(error)
             refusal = exchange.state.refuse(problem, self.scope["path"])
-            del problem  # It refers to this frame. That cycle would keep what was read of the list in memory.
             if has_begun:
                 await _send_piece(send, refusal.body)
             else:

@@ -190,6 +190,9 @@ class ServerState:
         self.statistics.body_bytes -= size
 
     def refuse(self, problem: Problem, path: str) -> Reply:
+        # A frame of the traceback may refer to `problem`. That cycle would keep the request's body, or a part
+        # of a list, until the next garbage collection.
+        problem.__traceback__ = None
         self.access.note_refusal(problem, path, trio.current_time)
         reply = Reply.refusing(problem, path, self.access.ntfy_paths)
         if reply.status == 401 and has_own_login(CURRENT_HEADERS.get()):

@@ -55,17 +55,19 @@ async def test_only_large_answers_are_refused_until_the_place_is_free(first):
         assert await status(it, "/v1/records?prefix=medium/") == 200
 
 
-async def test_a_refused_list_is_freed_without_the_garbage_collector():
-    """The refusal's traceback holds what was read of the list, and a node seldom collects garbage."""
+async def test_a_refusal_is_freed_without_the_garbage_collector():
+    """Its traceback holds a part of a list or the request's body, and a node seldom collects garbage."""
 
     def refusals():
         return sum(type(each) is Problem for each in gc.get_objects())
 
+    foreign_post = rawhttp.post(b"x", "/v1/records", b"Origin: http://other.example")
     async with beside_stalled_reader() as (it, _):
         gc.disable()
         try:
             before = refusals()
             assert await status(it, "/listAllRecentData") == 503
+            assert (await (await it.server.client()).ask(foreign_post)).status == 403
             await eventually(lambda: refusals() <= before)
         finally:
             gc.enable()
