@@ -253,7 +253,8 @@ def test_the_warning_of_a_shared_consumer_ignores_the_rights_of_the_token(server
 def test_a_consumer_that_an_earlier_release_made_with_a_limited_token_is_accepted(servers, tmp_path):
     servers.stream()
     with closed_node(tmp_path / "one") as (node, token):
-        old = ("env", f"PYTHONPATH={unpack(tmp_path / 'old')}", sys.executable, "-P", "-m", "dayfly")
+        code = unpack(tmp_path / "old", "0.7.0")
+        old = ("env", f"PYTHONPATH={code}", sys.executable, "-P", "-m", "dayfly")
         with running(*old, *words(node, servers.url, "--in", "--token", token)) as program:
             program.wait_for("Ctrl-C")
         assert not warns_of_consumer(node, servers, "--token", token)
