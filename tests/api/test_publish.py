@@ -1,6 +1,8 @@
 """Every protocol publishes by the same rules."""
 
+import gc
 import math
+import sys
 from contextlib import closing
 from unittest.mock import AsyncMock
 
@@ -43,6 +45,20 @@ async def test_receipts_say_which_posts_passed_the_rate_limit():
         views = await publisher.post([PostedRecord("x", f"{n}") for n in range(SLICE_LINES + 1)])
         assert [view.status for view in views] == [201] * SLICE_LINES + [429]
         assert [view.status == 201 for view in views] == [it.node.get(view.id) is not None for view in views]
+
+
+async def test_posts_over_the_rate_limit_are_freed_without_the_garbage_collector():
+    async with live() as it:
+        publisher = Publisher(it.node, Access(posts_per_s=math.ulp(1.0)), "10.0.0.1")
+        await publisher.post([PostedRecord("x", f"{n}") for n in range(SLICE_LINES)])
+        posted = PostedRecord("x", "refused")
+        references = sys.getrefcount(posted)
+        gc.disable()
+        try:
+            (view,) = await publisher.post([posted])
+            assert (view.status, sys.getrefcount(posted)) == (429, references)
+        finally:
+            gc.enable()
 
 
 async def test_a_manifest_needs_the_rights_to_read_everything_and_to_encode():
