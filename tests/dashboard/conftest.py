@@ -4,13 +4,14 @@ Every tab is watched. If a script fails, the browser console shows an error, or 
 another host, the test that opened the tab fails.
 """
 
+import re
 import shutil
 from collections.abc import Generator
 from contextlib import contextmanager
 from typing import Literal, Protocol
 
 import pytest
-from playwright.sync_api import Browser, ViewportSize, sync_playwright
+from playwright.sync_api import Browser, BrowserType, ViewportSize, sync_playwright
 
 from tests.dashboard.tab import Tab
 from tests.dashboard.viewer import AUTOPLAY
@@ -42,6 +43,18 @@ class OpenTab(Protocol):
         ...
 
 
+def _without_address_popups(chromium: BrowserType) -> str:
+    """Return the option that turns off the popups of the address bar.
+
+    Chromium loads them for each window, even a headless one, which takes most of a new tab's CPU time.
+    Only the last `--disable-features` counts, so the option must repeat the features that Playwright names.
+    """
+    with chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"]) as plain:
+        command = plain.new_browser_cdp_session().send("SystemInfo.getInfo")["commandLine"]
+    option = re.findall(r"--disable-features=\S+", command)[-1]
+    return f"{option},WebUIOmniboxPopup,WebUIOmniboxAimPopup"
+
+
 @pytest.fixture(scope="session")
 def browser() -> Generator[Browser]:
     """Start the system's Chromium without a window."""
@@ -51,7 +64,12 @@ def browser() -> Generator[Browser]:
         # Chromium's sandbox does not work in a container. We open only our own pages.
         started = playwright.chromium.launch(
             executable_path=CHROMIUM,
-            args=["--no-sandbox", f"--host-resolver-rules=MAP {NAMED_HOST} 127.0.0.1", *AUTOPLAY],
+            args=[
+                "--no-sandbox",
+                f"--host-resolver-rules=MAP {NAMED_HOST} 127.0.0.1",
+                _without_address_popups(playwright.chromium),
+                *AUTOPLAY,
+            ],
         )
         yield started
         started.close()
