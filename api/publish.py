@@ -244,9 +244,7 @@ class Publisher:
             try:
                 self._access.charge_records(self._address, records, trio.current_time())
                 break
-            except Problem as problem:
-                # The traceback is part of a cycle, which would keep the posts until a garbage collection.
-                problem.__traceback__ = None
+            except Problem:
                 if not self._throttle:
                     raise
             await trio.sleep(RATE_POLL_S)

@@ -380,7 +380,11 @@ class Access:
             return
         problem = self._check_rate(address, now_s)
         if problem is not None:
-            raise problem
+            try:
+                raise problem
+            finally:
+                # Its traceback refers to this frame. That cycle would keep the callers' posts in memory.
+                del problem
         rates.charge(address, records, now_s)
 
     def is_publisher(self, headers: Headers) -> bool:
