@@ -124,6 +124,7 @@ class JournalFile:
 
     def __init__(self, path: Path, ttl_ms: int) -> None:
         self.path = path
+        self._log_path = f"{path}{LOG_SUFFIX}"
         self._ttl_ms = ttl_ms
         self._open: sqlite3.Connection | None = None  # opened at the first use, also after `close`
         self._last_place = 0
@@ -303,12 +304,16 @@ class JournalFile:
     def is_log_long(self) -> bool:
         """Return whether the WAL needs `empty_log`, which waits for the end of the current read."""
         try:
-            return os.path.getsize(f"{self.path}{LOG_SUFFIX}") > LOG_BYTES_MAX
+            return os.path.getsize(self._log_path) > LOG_BYTES_MAX
         except OSError:  # The next commit reports a missing disk.
             return False
 
     def empty_log(self) -> None:
         """Truncate the WAL, which may still hold deleted texts. Takes 0.4 to 2 ms. Raises sqlite3.Error."""
+        # SQLite would truncate an empty WAL too, and that write keeps the disk of an idle node from sleeping.
+        with contextlib.suppress(OSError):
+            if os.path.getsize(self._log_path) == 0:
+                return
         # SQLite's own waiting needs a moment without any read, which a listing on a slow disk rarely leaves.
         # Separate attempts succeed within two reads, because a read that begins later is not in their way.
         connection, end_s = self._connection, time.monotonic() + _BUSY_MS / 1000

@@ -1,5 +1,6 @@
 """Test that expired records leave the disk: their rows, their text and the space that they used."""
 
+import os
 import sqlite3
 import tempfile
 from contextlib import closing, suppress
@@ -76,6 +77,18 @@ def test_text_of_an_expired_record_is_wiped_while_the_node_runs(tmp_path: Path) 
         assert any(b"secret" in path.read_bytes() for path in files)
         clean(store, T0 + TTL_MS + 5)
         assert not any(b"secret" in path.read_bytes() for path in files)
+
+
+def test_a_sweep_with_nothing_to_delete_does_not_write(tmp_path):
+    """A write each minute would keep the disk of an idle node from sleeping."""
+    with closing(open_journal(tmp_path)) as store:
+        add(store, make_record(1))
+        clean(store, T0)
+        files = list(tmp_path.glob("journal*"))
+        for path in files:
+            os.utime(path, (0, 0))
+        clean(store, T0 + 60_000)
+        assert [path.name for path in files if path.stat().st_mtime] == []
 
 
 @pytest.mark.heavy
