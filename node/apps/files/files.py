@@ -300,7 +300,8 @@ class Files:
             with self.guard.catching("files"):
                 kept.prune()
             if kept:
-                _log.warning(
+                # Most often they have only expired. Records beyond a limit have an error of their own.
+                _log.info(
                     "files on the disk are not served, but stay while their records are in the journal;"
                     " unless they expired, check the clock, --ttl, --records-max, --bytes-max and --files",
                     files=len(kept),

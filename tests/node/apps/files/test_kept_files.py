@@ -69,6 +69,15 @@ async def test_a_start_with_another_validator_deletes_nothing(machine, mock_cloc
     await machine.check_whole()
 
 
+async def test_a_start_does_not_warn_of_files_that_have_expired_meanwhile(machine):
+    await machine.fill()
+    machine.error_ms = 25 * HOUR_MS
+    with capture_logs() as logs:
+        async with machine.node():
+            pass
+    assert [log["log_level"] for log in logs if "not served" in log["event"]] == ["info"]
+
+
 @pytest.mark.heavy
 async def test_kept_bytes_take_space_and_go_with_their_rows(machine, mock_clock):
     await machine.fill()
