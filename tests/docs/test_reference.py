@@ -15,7 +15,9 @@ HTTP_PAGE = (ROOT / "docs/reference/http.md").read_text()
 def test_every_setting_has_its_row() -> None:
     """The reference has each setting with its flag, environment variables and default value."""
     for setting in SETTINGS:
-        (row,) = [line for line in SETTINGS_PAGE if f"`{setting.env}`" in line]
+        rows = [line for line in SETTINGS_PAGE if f"`{setting.env}`" in line]
+        assert len(rows) == 1, f"docs/reference/settings.md needs one row for `{setting.env}`"
+        (row,) = rows
         assert not setting.flag or row.startswith(f"| `--{setting.name}` |"), row
         assert all(f"`{name}`" in row for name in setting.envs), row
         shown = {"": ("none", "generated"), "false": ("off",)}.get(setting.default, (f"`{setting.default}`",))
