@@ -31,6 +31,7 @@ from typing import IO, Any
 from dayfly.__main__ import main
 from node.apps.media.worker import Worker
 from tests.forked_coverage import ask_to_save, is_measured, measuring
+from tests.url_builders import compile_url_builders_lazily
 
 ROOT = Path(__file__).resolve().parent.parent
 COMMAND = [sys.executable, "-m", "dayfly"]
@@ -42,6 +43,9 @@ _SERVER.set_forkserver_preload(_PRELOADED)
 
 _STATUS = threading.Lock()
 """An exit code can be read only once, and starting a process reads those of all others."""
+
+# Both pytest and the fork server import this module.
+compile_url_builders_lazily()
 
 
 @cache
