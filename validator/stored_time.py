@@ -2,7 +2,8 @@
 
 A clock that is ahead for a moment leaves times behind that would hold things up until they come: the last
 heartbeat, a rate limit, a report. So whoever reads the time at which something happened asks this first. A
-time that may lie ahead, such as a due time or the end of a pause, is judged by when it was written.
+time that may lie ahead, such as a due time or the end of a pause, is judged by when it was written. So while
+a clock is ahead, checks ring early and pauses end early. The pauses hold again after the correction.
 
 If this is stamped in the future:
 
@@ -13,6 +14,7 @@ If this is stamped in the future:
 - the start of a pause: it holds for ten minutes after the node has noticed, or for its own length if that is
   less. Once the clock is within two minutes of the stamp, it holds until its stated end.
 - the notice that a machine is down: the machine still posts that it is back.
+- the last post to a name, by over a minute: a message for later under it is refused, unless it is a check.
 
 To a clock that is behind, every time is from the future. So the rule applies only to reading: it is no reason
 to write or delete anything, and no merge uses it. Definitions, destinations, tombstones and revocations

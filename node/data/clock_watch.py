@@ -7,6 +7,14 @@ stamp when a peer agrees with the clock, or else are dropped after a whole TTL b
 
 A clock that is ahead also ends records too early. The journal keeps those for a while, and they are read
 from it again when the clock is set back.
+
+A node cannot tell a clock that is wrong now from one that was wrong before, so these limits remain:
+
+- This node's subscribers see a restamped record a second time, with a new digest.
+- If the node restarts before it has restamped a record, the record stays on this node alone.
+- If a lone node's right clock jumps back, and a peer with the same wrong time then links, the records are
+  restamped with that wrong time. They expire when the clocks are corrected.
+- A record that is posted while the clock is behind keeps its stamp, and so expires early.
 """
 
 from collections.abc import Callable, Iterator, Sequence

@@ -16,6 +16,14 @@ remembers the reports that it has replaced, because their plans still reach othe
 Say that a job reported at 12:00, and the clocks then fall back to 09:00. That report now seems to come from
 the future, so the job's next report replaces it. If the clocks are then corrected to 12:30, the check's
 period counts from 12:30. If the node has restarted, it counts from 12:00, the time of the replaced report.
+
+Two limits remain:
+
+- The time of noticing is not saved, so each restart begins the period again. If the node restarts every 30
+  minutes, a check with a period of an hour does not ring while its report lies in the future.
+- A report that is stamped an hour behind makes its check late an hour too soon once the clock is corrected,
+  unless it has replaced one from the future. A destination that was added after that early due time gets only
+  the reminders, not the alarm.
 """
 
 from typing import Final, NamedTuple
