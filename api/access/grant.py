@@ -118,11 +118,14 @@ class Grant:
             raise self.refusal("read everything, which this needs", "read", self.read)
 
     def require_narrowed(self, prefixes: Iterable[str]) -> Prefixes:
-        """Like `narrow`, but refuse if nothing is left: an empty answer would look like "no alerts"."""
-        asked = tuple(prefixes)
-        if narrowed := self.narrow(asked):
-            return narrowed
-        raise self.refusal(f"read {asked[0][:80]!r}" if any(asked) else "read", "read", self.read)
+        """Like `narrow`, but refuse if nothing is left of a prefix: silence would look like "no alerts"."""
+        allowed: list[str] = []
+        for asked in prefixes:
+            readable = self.narrow([asked])
+            if not readable:
+                raise self.refusal(f"read {asked[:80]!r}" if asked else "read", "read", self.read)
+            allowed += readable
+        return minimal(allowed)
 
     def refusal(self, action: str, right: str = "", allowed: Prefixes = ()) -> Problem:
         """Return the 403, or the 401 for a client without credentials. `action` follows "may not"."""

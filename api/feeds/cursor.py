@@ -36,9 +36,6 @@ BEFORE_PARAMETER = Parameter(
     "List the newest records first. Where to begin: `now`, or a cursor to get the records before it.",
     {"type": "string", "pattern": f"^(|now|{_CURSOR.pattern})$"},
 )
-PREFIX_PARAMETER = Parameter(
-    "prefix", "query", "Send only records whose id begins with this text.", {"type": "string"}
-)
 
 
 @dataclass(frozen=True, slots=True)

@@ -148,7 +148,7 @@ class Feeds:
             if self.due:
                 self._pacer.notify()
 
-    def open(self, kind: str, address: str) -> Reader:
+    def open(self, kind: str, address: str, prefix_count: int = 1) -> Reader:
         """Register a reader, which the caller must close. Raises Problem at a limit or at shutdown."""
         if self.closing:
             raise Problem("busy", "the node is stopping; use another node", _RETRY_LATER)
@@ -163,7 +163,7 @@ class Feeds:
                 raise Problem(
                     "busy", f"{count} feeds are open {where}, which is the maximum; try later", _RETRY_LATER
                 )
-        self.check_prefixes(1, address)
+        self.check_prefixes(prefix_count, address)
         if (slot := CURRENT_SLOT.get(None)) is not None:
             slot.subscribe(address, self.limits.feeds_max, per_address_max)
         reader = Reader(self, kind, address)

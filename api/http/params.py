@@ -28,6 +28,9 @@ JSON_DEPTH_MAX = 64
 
 WAIT_TIMEOUT_DEFAULT = "2s"
 
+# As many as a token has for one right.
+QUERY_PREFIXES_MAX = 32
+
 # The first bytes of gzip, of zstd, and of deflate at each of its levels.
 _COMPRESSED_STARTS = (b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")
 _FORM_START = re.compile(rb"\w{1,64}=|--")
@@ -51,6 +54,19 @@ WAIT_FOR_RECORDS = Parameter(
     "query",
     f"If there is no new record, wait up to this long for one. At most {WAIT_TIMEOUT_S_MAX:.0f}s.",
     {"type": "string", "pattern": f"^(|{DURATION_PATTERN})$"},
+)
+
+# The schema stays a string. With an array, a generated client would no longer take a single prefix.
+PREFIX_OF_IDS = Parameter(
+    "prefix",
+    "query",
+    "Send only records whose id begins with this text. Repeat the parameter to select up to "
+    f"{QUERY_PREFIXES_MAX} prefixes.",
+    TEXT,
+)
+PREFIX_OF_NAMES = PREFIX_OF_IDS._replace(
+    text="Only names that begin with this text. Repeat the parameter to select up to "
+    f"{QUERY_PREFIXES_MAX} prefixes."
 )
 
 ATTRIBUTE = Parameter(
@@ -181,6 +197,20 @@ class Query(Mapping[str, str]):
 
     def __len__(self) -> int:
         return len(self._latin1)
+
+    def prefixes(self) -> list[str]:
+        """Return all values of `prefix`, or the empty prefix if there is none. Raises Problem.
+
+        An empty prefix beside others is ignored. Clients send it first, because nodes up to 0.8.0 read only
+        the first value. Such a node then sends everything, and the client filters.
+        """
+        sent = [value for name, value in self.pairs if name.lower() == "prefix" and value]
+        if len(sent) > QUERY_PREFIXES_MAX:
+            fix = f"send at most {QUERY_PREFIXES_MAX}, or a shorter prefix that covers several"
+            raise Problem("bad-request", f"{len(sent)} prefixes are too many; {fix}")
+        if not sent:
+            return [""]
+        return [_text_of(value, "bad-request", "the parameter prefix") for value in sent]
 
 
 def header_text(name: str, value: str, code: str = "bad-request", *, exact: bool = False) -> str:

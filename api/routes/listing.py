@@ -14,11 +14,11 @@ from quart import Blueprint, Response, request
 
 from api.access.grant import Need, current_grant, needs
 from api.errors import Problem
-from api.feeds.cursor import BEFORE_PARAMETER, PREFIX_PARAMETER, SINCE_PARAMETER, Position, make_cursor
+from api.feeds.cursor import BEFORE_PARAMETER, SINCE_PARAMETER, Position, make_cursor
 from api.feeds.encodings import RecordView, record_view
 from api.feeds.hub import Feeds
 from api.http.body import ListResponse, client_address, watching
-from api.http.params import WAIT_FOR_RECORDS, Query, parse_limit, parse_wait_s
+from api.http.params import PREFIX_OF_IDS, WAIT_FOR_RECORDS, Query, parse_limit, parse_wait_s
 from api.http.reply import LISTED, json_response, listing_headers, not_modified
 from api.openapi.declare import JSON, NDJSON, NOT_MODIFIED, TEXT, Parameter, ResponseDoc, operation
 from api.routes.catching_up import PREFER, require_ready_if_preferred
@@ -98,7 +98,7 @@ _NEWEST = Parameter(
     "With 1, a series is listed only by its current value, and `prefix` also matches the names of series.",
     {"type": "string", "enum": ["0", "1"]},
 )
-LIST_PARAMETERS = (SINCE_PARAMETER, BEFORE_PARAMETER, PREFIX_PARAMETER, _SEARCH, _LIMIT, WAIT_FOR_RECORDS)
+LIST_PARAMETERS = (SINCE_PARAMETER, BEFORE_PARAMETER, PREFIX_OF_IDS, _SEARCH, _LIMIT, WAIT_FOR_RECORDS)
 _list = operation(
     ResponseDoc(200, "A page, or one `RecordView` on each line.", {JSON: PageView, NDJSON: TEXT}, LISTED),
     NOT_MODIFIED,
@@ -151,7 +151,7 @@ async def answer_list(feeds: Feeds, lock: trio.Lock, of: ListKind) -> Response:
 
 def _selection(feeds: Feeds, query: Query, *, tombstones: bool) -> Selection:
     position = feeds.position(query.get("since"), query.get("before"))
-    prefix, search = query.get("prefix", ""), query.get("search", "")
+    search = query.get("search", "")
     if len(search) > SEARCH_CHARS_MAX:
         raise Problem("bad-request", f"search is too long; use at most {SEARCH_CHARS_MAX} characters")
     if position.before_seq is not None and query.get("wait"):
@@ -161,12 +161,11 @@ def _selection(feeds: Feeds, query: Query, *, tombstones: bool) -> Selection:
         raise Problem("bad-request", f"newest must be 0 or 1, not {newest[:40]!r}")
     return Selection(
         position,
-        prefix,
+        current_grant().require_narrowed(query.prefixes()),
         search.casefold(),
         tombstones,
         backlog=feeds.backlog,
         only_newest=newest == "1",
-        allowed=current_grant().require_narrowed([prefix]),
         readable=current_grant().read,
     )
 
@@ -234,7 +233,7 @@ class Listing:
 
         if await self._skip():
             return
-        reader = self._feeds.open("poll", client_address(request.scope))
+        reader = self._feeds.open("poll", client_address(request.scope), len(self.selection.prefixes))
         reader.watch(self.selection.prefixes)
         reader.notify()  # a record may have come while `_skip` let other tasks run
         with closing(reader), trio.move_on_after(wait_s):

@@ -33,28 +33,23 @@ class Selection:
 
     Attributes:
         position: the start and the direction.
+        prefixes: the part of the request's prefixes that the client may read. `()` is nothing.
         search: matches in any case, composed or decomposed, and with any kind of space.
         tombstones: include them. `search` does not apply to them.
         only_files: only manifests.
-        only_newest: leave out the values that are not current. `prefix` then also matches names.
+        only_newest: leave out the values that are not current. `prefixes` then also match names.
         backlog: needed to apply `position.start_ms`.
-        allowed: the part of `prefix` that the client may read. Unlike an empty `prefix`, `()` is nothing.
         readable: all that the client may read.
     """
 
     position: Position
-    prefix: str = ""
+    prefixes: Prefixes = ALL
     search: str = ""
     tombstones: bool = False
     only_files: bool = False
     backlog: Backlog | None = None
     only_newest: bool = False
-    allowed: Prefixes = ALL
     readable: Prefixes = ALL
-
-    @property
-    def prefixes(self) -> Prefixes:
-        return (self.prefix,) if self.allowed == ALL else self.allowed
 
     async def records(self, node: Core, lock: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
         """Yield matches with their sequence numbers, and `(last seq examined, None)` after each piece.

@@ -8,14 +8,14 @@ from quart import Blueprint, Response, request
 from api.access.grant import Need, current_grant, needs
 from api.access.policy import Exemption, exempt
 from api.errors import Problem
-from api.feeds.cursor import PREFIX_PARAMETER, SINCE_PARAMETER
+from api.feeds.cursor import SINCE_PARAMETER
 from api.feeds.encodings import FeedEvent, KeepAliveEvent, NdjsonEncoding, SseEncoding
 from api.feeds.feed import Feed
 from api.feeds.hub import Feeds, Reader
 from api.feeds.reader import KeepAlive
 from api.http.body import Live, LiveResponse, client_address
 from api.http.exchange import SendNow
-from api.http.params import Query
+from api.http.params import PREFIX_OF_IDS, Query
 from api.openapi.declare import NDJSON, SSE_EVENT, TEXT, Parameter, ResponseDoc, operation
 from api.routes.catching_up import require_comparable
 from api.trouble import trouble_of
@@ -52,7 +52,7 @@ _stream = operation(
         {SSE: SSE_EVENT, NDJSON: FeedEvent},
     ),
     problems=("catching-up",),
-    parameters=(SINCE_PARAMETER, PREFIX_PARAMETER, _CHECKPOINT, _KEEP_ALIVE, AUTH_PARAMETER, _LAST_EVENT_ID),
+    parameters=(SINCE_PARAMETER, PREFIX_OF_IDS, _CHECKPOINT, _KEEP_ALIVE, AUTH_PARAMETER, _LAST_EVENT_ID),
     server_messages=(FeedEvent,),
     example="curl -N '{node}/v1/stream?since=10m'",
 )
@@ -75,16 +75,16 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
         if last_seen := request.headers.get("last-event-id"):
             position = feeds.position(last_seen)
         wants_ndjson = request.accept_mimetypes.best_match([SSE, NDJSON]) == NDJSON
-        address, prefix = client_address(request.scope), query.get("prefix", "")
-        allowed = current_grant().require_narrowed([prefix])
+        address = client_address(request.scope)
+        prefixes = current_grant().require_narrowed(query.prefixes())
         interval_s, checkpoint = _interval_s(query.get("keepalive")), query.get("checkpoint", "")
         await require_comparable(feeds.node, position, checkpoint)
-        feeds.require_readable(position, allowed)
+        feeds.require_readable(position, prefixes)
 
         def begin(send_now: SendNow) -> Live:
-            reader = feeds.open("ndjson" if wants_ndjson else "sse", address)
+            reader = feeds.open("ndjson" if wants_ndjson else "sse", address, len(prefixes))
             encoding = NdjsonEncoding() if wants_ndjson else SseEncoding()
-            feed = feeds.follow(position, prefix, encoding, checkpoint)
+            feed = feeds.follow(position, prefixes, encoding, checkpoint)
             reader.attach(feed)
             keep_alive = _keep_alive(feeds, feed, encoding, interval_s)
 

@@ -10,10 +10,10 @@ from quart import Blueprint, Response
 from api.access.grant import Need, current_grant, needs
 from api.access.rules import Access
 from api.errors import Problem
-from api.feeds.cursor import PREFIX_PARAMETER, SINCE_PARAMETER
+from api.feeds.cursor import SINCE_PARAMETER
 from api.feeds.encodings import RawFrameEncoding
 from api.feeds.hub import Feeds
-from api.http.params import Query
+from api.http.params import PREFIX_OF_IDS, Query
 from api.openapi.declare import TEXT, operation
 from api.publish import Publisher
 from api.websockets.listen import send_feed
@@ -42,7 +42,7 @@ def make_blueprint(feeds: Feeds, access: Access, sockets: SocketRoutes) -> Bluep
     @operation(
         UPGRADED,
         problems=UPGRADE_PROBLEMS,
-        parameters=(SINCE_PARAMETER, PREFIX_PARAMETER),
+        parameters=(SINCE_PARAMETER, PREFIX_OF_IDS),
         client_messages=(TEXT,),
         server_messages=(TEXT,),
     )
@@ -99,9 +99,9 @@ def _progress(stored: int) -> str:
 
 async def _listen(feeds: Feeds, socket: Socket) -> None:
     query = Query(socket.query)
-    prefixes = current_grant().require_narrowed((query.get("prefix", ""),))
+    prefixes = current_grant().require_narrowed(query.prefixes())
     feed = feeds.follow(feeds.position(query.get("since") or "now"), prefixes, RawFrameEncoding())
-    await send_feed(feeds.open("raw", socket.address), feed, socket, _wait_for_end)
+    await send_feed(feeds.open("raw", socket.address, len(prefixes)), feed, socket, _wait_for_end)
 
 
 async def _wait_for_end(socket: Socket) -> None:

@@ -14,7 +14,7 @@ from api.apps.series.planning import define_check
 from api.apps.series.values import FRESH, as_value, check_name, page_limit, page_of
 from api.apps.series.views import check_view
 from api.errors import Problem
-from api.http.params import ATTRIBUTE, TTL, Query
+from api.http.params import ATTRIBUTE, PREFIX_OF_NAMES, TTL, Query
 from api.http.reply import json_response
 from api.openapi.declare import EXTENDED_RECORD, JSON, PLAIN, TEXT, Parameter, ResponseDoc, operation
 from api.routes.catching_up import PREFER, misses_need_ready, require_ready, require_ready_if_preferred
@@ -78,7 +78,7 @@ def _add_reading(routes: Blueprint, node: Node) -> None:
         ResponseDoc(200, "A page.", {JSON: CheckPage}),
         problems=("catching-up",),
         parameters=(
-            Parameter("prefix", "query", "Only names that begin with this text.", TEXT),
+            PREFIX_OF_NAMES,
             Parameter(
                 "limit",
                 "query",
@@ -126,7 +126,7 @@ def _add_defining(routes: Blueprint, node: Node) -> None:
 
 
 def _readable(node: Node, query: Query) -> Iterator[KnownCheck]:
-    prefixes = current_grant().require_narrowed([query.get("prefix", "")])
+    prefixes = current_grant().require_narrowed(query.prefixes())
     lists = (node.checks.under(prefix, query.get("after", ""), node.wall_ms()) for prefix in prefixes)
     return iter(merge(*lists, key=lambda status: status.name))
 

@@ -39,7 +39,7 @@ from api.apps.series.views import (
     plan_view,
 )
 from api.feeds.encodings import RecordView, record_view
-from api.http.params import ATTRIBUTE, TIMEOUT, TTL, WAIT_FOR_NODES, Query
+from api.http.params import ATTRIBUTE, PREFIX_OF_NAMES, TIMEOUT, TTL, WAIT_FOR_NODES, Query
 from api.http.reply import json_response
 from api.openapi.declare import (
     EXTENDED_RECORD,
@@ -102,7 +102,7 @@ _list = operation(
     ResponseDoc(200, "A page.", {JSON: SeriesPageView}),
     problems=("catching-up",),
     parameters=(
-        Parameter("prefix", "query", "Only names that begin with this text.", TEXT),
+        PREFIX_OF_NAMES,
         Parameter("waiting", "query", "`1`: only names that have a plan, or are checks.", SWITCH),
         Parameter("numbers", "query", "`1`: only names whose newest value is a number.", SWITCH),
         Parameter("brief", "query", f"`1`: cut each `raw` after {BRIEF_CHARS} characters.", SWITCH),
@@ -179,7 +179,6 @@ def make_blueprint(node: Node) -> Blueprint:
 
 
 def _page(node: Node, query: Query) -> SeriesPageView:
-    prefix = query.get("prefix", "")
     after = query.get("after", "")
     limit = page_limit(query)
     waiting = is_on(query, "waiting")
@@ -191,7 +190,7 @@ def _page(node: Node, query: Query) -> SeriesPageView:
     sources = [node.plans.names] if waiting else [node.plans.names, node.series.names]
     if is_on(query, "numbers"):
         sources = [numeric_names]
-    allowed = current_grant().require_narrowed([prefix])
+    allowed = current_grant().require_narrowed(query.prefixes())
     names = sorted({name for under in sources for each in allowed for name in under(each, after, limit + 1)})
     chars_max = BRIEF_CHARS if is_on(query, "brief") else None
     return SeriesPageView(*page_of((_row(node, name, chars_max) for name in names), limit))

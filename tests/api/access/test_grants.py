@@ -156,7 +156,7 @@ async def test_lists_have_only_readable_records():
         page = await it.get_json(token, "/v1/series?limit=2")
         assert ([row["name"] for row in page["series"]], page["more"]) == (["a/t", "c/p"], True)
 
-        nothing = Selection(Position(), allowed=())
+        nothing = Selection(Position(), prefixes=())
         assert [r async for _, r in nothing.records(it.node, trio.Lock()) if r is not None] == []
 
 

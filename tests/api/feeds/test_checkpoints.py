@@ -28,7 +28,7 @@ def quick(monkeypatch):
     monkeypatch.setattr(hub, "CHECKPOINT_EVERY_S", 0.01)
 
 
-async def read_and_leave(first, second):
+async def read_and_leave(first, second, selection="prefix=a/"):
     """Return the `checkpoint` event of a reader of `first`. Only `second` has `a/late` and `a/new`."""
     now_ms = first.node.wall_ms()
 
@@ -38,7 +38,7 @@ async def read_and_leave(first, second):
     shared = [old(f"a/{hours}", hours) for hours in (5, 4, 3)]
     first.node.admit(shared, "peer")
     second.node.admit([*shared, old("a/late", 12)], "peer")
-    events = await (await first.stream("?since=all&prefix=a/&checkpoint=new")).events(4)
+    events = await (await first.stream(f"?since=all&{selection}&checkpoint=new")).events(4)
     post(second.node, "x", "a/new")
     return events[-1]
 
@@ -58,6 +58,14 @@ async def test_another_node_sends_only_what_the_reader_lacks():
             assert renewed["event"] == "checkpoint"
         events = await (await second.get(f"/v1/stream{target}")).until(b"a/late")
         assert f": keep-alive\nid: {cursor}\n".encode() in events
+
+
+async def test_a_checkpoint_ignores_the_order_and_the_overlaps_of_prefixes():
+    async with live() as first, live() as second:
+        last = await read_and_leave(first, second, "prefix=a/&prefix=b/")
+        target = f"?since={last['cursor']}&prefix=b/&prefix=a/5&prefix=a/&checkpoint={last['checkpoint']}"
+        reset, late, new = await (await second.stream(target)).events(3)
+        assert (reset["partial"], late["id"], new["id"]) == (True, "a/late", "a/new")
 
 
 async def test_without_a_fitting_checkpoint_all_is_replayed():
