@@ -18,6 +18,7 @@ from node.client.event_loop import in_loop, in_thread
 from node.client.listing import record_groups
 from node.client.progress import WatchState
 from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S
+from node.client.selection import Selection
 from node.client.transfer import FileProgress, OnFileProgress
 from node.schema.files import FileView
 from node.schema.records import ReceivedRecord
@@ -106,13 +107,18 @@ class AsyncClient:
     show = _threaded("show", Client.show)
 
     async def list(
-        self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
+        self,
+        *,
+        since: str = "all",
+        prefix: str | Sequence[str] = "",
+        search: str = "",
+        last: int | None = None,
     ) -> AsyncGenerator[ReceivedRecord]:
         """Yield the records that have not expired. See `Client.list`.
 
         If you leave the loop early, close the generator (`contextlib.aclosing`).
         """
-        groups = record_groups(self._client, since, prefix, search, last)
+        groups = record_groups(self._client, since, Selection(prefix), search, last)
         while (group := await in_thread(partial(next, groups, None))) is not None:
             for record in group:
                 yield record
@@ -178,13 +184,16 @@ class AsyncClient:
         self,
         *,
         since: str = "now",
-        prefix: str = "",
+        prefix: str | Sequence[str] | None = None,
+        names: str | Sequence[str] | None = None,
         resume: WatchState | None = None,
         wait_for_node: bool = False,
     ) -> AsyncWatch:
         """Return an async iterator that waits for new records and never ends. See `Client.watch`."""
         return AsyncWatch(
-            self._client.watch(since=since, prefix=prefix, resume=resume, wait_for_node=wait_for_node)
+            self._client.watch(
+                since=since, prefix=prefix, names=names, resume=resume, wait_for_node=wait_for_node
+            )
         )
 
     def watch_values(self, prefix: str = "", *, wait_for_node: bool = False) -> AsyncValueWatch:

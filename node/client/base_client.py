@@ -16,6 +16,7 @@ from node.client.encoding import (
     without_none,
 )
 from node.client.request import NodeAddress, NodeResponse
+from node.client.selection import require_one_prefix
 from node.client.transport import Repeat, Request, Transport
 from node.http_client.media_types import JSON, NDJSON, OCTETS
 from node.inputs.text import sniff
@@ -94,6 +95,7 @@ class BaseClient:
 
         `first` selects the oldest items. `last` selects the newest, which then come newest first.
         """
+        require_one_prefix(prefix)
         query = {"since": since, "prefix": prefix, "search": search, "limit": first}
         if last is not None:
             query |= {"before": "now", "limit": last}

@@ -17,9 +17,10 @@ from node.client import lazy
 from node.client.base_client import BaseClient
 from node.client.encoding import record_path, wait_query
 from node.client.ids import LearnedPrefix
-from node.client.listing import record_groups, record_pages
+from node.client.listing import listed, record_groups, record_pages
 from node.client.record_batches import RecordBatches, checked_strings
 from node.client.request import RESPONSE_TIMEOUT_S, NodeAddress, NodeResponse, node_url
+from node.client.selection import Selection, require_one_prefix
 from node.client.series import OLD_NODE, SeriesRequests, due_query
 from node.http_client.errors import DayflyError, NodeRefused
 from node.inputs.text import guess_warning
@@ -209,14 +210,19 @@ class Client(BaseClient):
             return response.decode(Receipt)
 
     def list(
-        self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
+        self,
+        *,
+        since: str = "all",
+        prefix: str | Sequence[str] = "",
+        search: str = "",
+        last: int | None = None,
     ) -> Iterator[ReceivedRecord]:
         """Yield the live records, in the order of their arrival at the node.
 
         Args:
             since: where to begin: `all`, a time span (`10m` for the last ten minutes), a Unix time, or the
                 `cursor` of a record to get only the records after it.
-            prefix: only records whose ids begin with this.
+            prefix: only records whose ids begin with this text, or with one of several.
             search: only records with this in their id or text, ignoring case.
             last: only this many of these records, the newest.
 
@@ -224,17 +230,22 @@ class Client(BaseClient):
             NodeRefused: the node refused the request.
             NodeUnreachable: no node answered.
         """
-        for group in record_groups(self, since, prefix, search, last):
+        for group in record_groups(self, since, Selection(prefix), search, last):
             yield from group
 
     def pages(
-        self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
+        self,
+        *,
+        since: str = "all",
+        prefix: str | Sequence[str] = "",
+        search: str = "",
+        last: int | None = None,
     ) -> Iterator[RecordPage]:
         """Yield the same records as `list`, in groups: one for each HTTP response.
 
         Unlike `list`, it raises NodeUnreachable if a later page comes from another node.
         """
-        yield from record_pages(self, since, prefix, search, last, stays=True)
+        yield from record_pages(self, since, Selection(prefix), search, last, stays=True)
 
     def get(self, id: str) -> ReceivedRecord | None:
         """Return the record with this id, or None if there is none or it was retracted.
@@ -283,6 +294,7 @@ class Client(BaseClient):
 
     def series(self, *, prefix: str = "", waiting: bool = False) -> Iterator[Series]:
         """Yield the names under `prefix`, sorted. `waiting` keeps checks, and names with a plan."""
+        require_one_prefix(prefix)
         return self._series.listing(prefix, waiting)
 
     def schedule(
@@ -420,6 +432,7 @@ class Client(BaseClient):
 
     def checks(self, *, prefix: str = "") -> Iterator[lazy.CheckDetail]:
         """Yield the checks whose names begin with `prefix`, with their runs, in order."""
+        require_one_prefix(prefix)
         return self._checks.checks(prefix)
 
     def pause(self, name: str, duration: str | float) -> PauseReceipt:
@@ -524,13 +537,18 @@ class Client(BaseClient):
         return file
 
     def files(
-        self, *, since: str = "all", prefix: str = "", search: str = "", last: int | None = None
+        self,
+        *,
+        since: str = "all",
+        prefix: str | Sequence[str] = "",
+        search: str = "",
+        last: int | None = None,
     ) -> Sequence[lazy.FileView]:
         """Return the files that have not expired, oldest first. Arguments and errors are those of `list`."""
         from node.schema.files import FileView  # slow import
 
-        with self.ask_list("files", since=since, prefix=prefix, search=search, last=last) as response:
-            files = [file for _, file in response.items(FileView)]
+        items = listed(self, "files", FileView, Selection(prefix), since=since, search=search, last=last)
+        files = [file for _, file in items]
         return files if last is None else files[::-1]
 
     def video(self, id: str, *, wait_s: float = 0) -> lazy.VideoView:
@@ -561,7 +579,8 @@ class Client(BaseClient):
         self,
         *,
         since: str = "now",
-        prefix: str = "",
+        prefix: str | Sequence[str] | None = None,
+        names: str | Sequence[str] | None = None,
         resume: lazy.WatchState | None = None,
         wait_for_node: bool = False,
     ) -> lazy.Watch:
@@ -571,7 +590,9 @@ class Client(BaseClient):
 
         Args:
             since: where to begin: `now` for new records only, or for example `all` or `10m`, as for `list`.
-            prefix: only records whose ids begin with this.
+            prefix: only records whose ids begin with this text, or with one of several.
+            names: only the records of these names: values, versions of a file, and alerts of a check.
+                With `prefix` too, the watch returns the records of both.
             resume: the `state()` or `position()` of an earlier watch, to continue there instead of `since`.
             wait_for_node: if no node answers at the start, keep trying instead of raising NodeUnreachable.
         """
@@ -586,6 +607,7 @@ class Client(BaseClient):
             timeout_s=self._timeout_s,
             posted=self._posted.copy(),
             wait_for_node=wait_for_node,
+            names=names,
         )
 
     def watch_values(self, prefix: str = "", *, wait_for_node: bool = False) -> lazy.ValueWatch:
@@ -599,6 +621,7 @@ class Client(BaseClient):
         """
         from node.client.value_watch import ValueWatch  # slow import
 
+        require_one_prefix(prefix)
         return ValueWatch(
             self.addresses, prefix, self.transport, self._timeout_s, wait_for_node=wait_for_node
         )

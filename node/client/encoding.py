@@ -47,7 +47,8 @@ def without_none(fields: Mapping[str, object]) -> dict[str, object]:
 
 
 def with_query(path: str, query: Mapping[str, object]) -> str:
-    encoded = urlencode(without_none(query))
+    """Leave out a value that is None, and repeat the parameter for the items of a list."""
+    encoded = urlencode(without_none(query), doseq=True)
     return f"{path}?{encoded}" if encoded else path
 
 

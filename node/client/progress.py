@@ -11,7 +11,7 @@ order; its cursors advance only past a finished prefix, and only it is saved.
 import base64
 import struct
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import islice, starmap
@@ -87,7 +87,7 @@ class Delivery:
     """One line of a node's stream.
 
     Attributes:
-        record: None for a duplicate or a line without a record.
+        record: None for a duplicate, a record that is not selected, or a line without a record.
         node: the node's URL.
         cursor: the position after this line.
         done: the program has processed it.
@@ -254,10 +254,21 @@ class NodeChoice:
 
 
 class StreamPosition(NodeChoice):
-    """Also chooses the cursor, and drops repeats. Raises ValueError if `resume` is damaged."""
+    """Also chooses the cursor, and drops repeats. Raises ValueError if `resume` is damaged.
 
-    def __init__(self, nodes: Sequence[str], since: str, resume: WatchState | None, rng: Random) -> None:
+    With `is_wanted`, it drops the other records too. They advance the cursor, but are not remembered.
+    """
+
+    def __init__(
+        self,
+        nodes: Sequence[str],
+        since: str,
+        resume: WatchState | None,
+        rng: Random,
+        is_wanted: Callable[[ReceivedRecord], bool] | None = None,
+    ) -> None:
         super().__init__(nodes, rng)
+        self._is_wanted = is_wanted
         self._since = since
         self._cursors: dict[str, str] = {}
         self.checkpoint = "" if resume is None else resume.checkpoint
@@ -295,6 +306,8 @@ class StreamPosition(NodeChoice):
         if event.event != "record":
             return self._arrive(None, event.cursor, event.checkpoint)
         record = decode_record(line)
+        if self._is_wanted is not None and not self._is_wanted(record):
+            return self._arrive(None, record.cursor)
         is_new = record.time_stamp > self._old_until_ms and self._seen.add(record)
         return self._arrive(record if is_new else None, record.cursor)
 

@@ -23,6 +23,7 @@ from node.client.encoding import record_path, with_query
 from node.client.prefetch import deadline_after
 from node.client.progress import NodeChoice, decode_event, decode_record
 from node.client.request import NodeAddress
+from node.client.selection import folder_of
 from node.client.series import is_from_old_node, series_path
 from node.client.stream import Streams
 from node.client.transport import Transport
@@ -30,7 +31,7 @@ from node.client.watch import BaseWatch
 from node.http_client.errors import NodeRefused
 from node.http_client.media_types import NDJSON
 from node.schema.records import ReceivedRecord
-from validator.series import ending_in, id_under, name_in
+from validator.series import ending_in, name_in
 
 # All values are read again after this time, or later if that would take more than this share of the time.
 REREAD_S = 30.0
@@ -124,7 +125,7 @@ class _Values:
     def changes(self) -> Iterator[list[Change]]:
         """Yield the changes that the current node shows. The first list is a whole pass, even if empty."""
         reread_at_s = 0.0
-        with closing(self._streams.stream({"since": "now", "prefix": _id_prefix(self._prefix)})) as stream:
+        with closing(self._streams.stream({"since": "now", "prefix": folder_of(self._prefix)})) as stream:
             for lines in stream:
                 stale = self._stale_names(lines)
                 began_s = time.monotonic()
@@ -214,12 +215,3 @@ class _Values:
 
 def _version(record: ReceivedRecord) -> _Version:
     return _Version(record.id, record.digest, record.time_stamp)
-
-
-def _id_prefix(prefix: str) -> str:
-    """Return a prefix of the ids of all values whose names begin with `prefix`.
-
-    An id agrees with its name only up to the last slash, and holds only the beginning of a long name.
-    """
-    id = id_under(prefix, "x" * 32)
-    return id[: id.rfind("/") + 1]

@@ -1,7 +1,7 @@
 """The watch that a program iterates over.
 
 Its thread (`prefetch.py`) reads from one node after another (`stream.py`). `watch_start.py` finds where it
-begins, and `progress.py` decides where it continues and what it skips.
+begins, `selection.py` which records it wants, and `progress.py` where it continues and what it skips.
 """
 
 import secrets
@@ -15,12 +15,16 @@ from functools import partial
 from random import Random
 from typing import Any, Self, TypeVar
 
+import msgspec
+
 from node.client.prefetch import Prefetch, deadline_after
 from node.client.progress import Delivery, Progress, StreamPosition, WatchState
 from node.client.request import RESPONSE_TIMEOUT_S, NodeAddress
+from node.client.selection import Selection
 from node.client.stream import Streams
 from node.client.transport import Transport
 from node.client.watch_start import Start
+from node.http_client.errors import NodeRefused
 from node.schema.records import ReceivedRecord
 from node.schema.results import Receipt
 
@@ -113,7 +117,8 @@ class Watch(BaseWatch[ReceivedRecord]):
 
     Raises:
         NodeUnreachable: no node has answered this watch yet, and `wait_for_node` is false.
-        NodeRefused: the request itself is wrong, for example its credentials.
+        NodeRefused: the request itself is wrong, for example its credentials, or the token may not read one
+            of the prefixes or names.
         BadOption: an address, a password or a token cannot be used.
     """
 
@@ -121,22 +126,24 @@ class Watch(BaseWatch[ReceivedRecord]):
         self,
         addresses: Sequence[NodeAddress],
         since: str,
-        prefix: str,
+        prefix: str | Sequence[str] | None,
         resume: WatchState | None,
         *,
         transport: Transport | None = None,
         timeout_s: float = RESPONSE_TIMEOUT_S,
         posted: Iterable[Receipt] = (),
         wait_for_node: bool = False,
+        names: str | Sequence[str] | None = None,
     ) -> None:
+        selection = Selection(prefix, names)
         start = Start(since, resume, posted)
-        position = StreamPosition(
-            [each.node for each in addresses], start.state.since, resume, Random(secrets.randbits(64))
-        )
+        nodes = [each.node for each in addresses]
+        is_wanted = None if selection.is_exact else selection.has
+        position = StreamPosition(nodes, start.state.since, resume, Random(secrets.randbits(64)), is_wanted)
         streams = Streams(
             addresses, transport or Transport(), timeout_s, position, wait_for_node=wait_for_node
         )
-        super().__init__(streams, partial(_deliveries, streams, position, start, prefix))
+        super().__init__(streams, partial(_deliveries, streams, position, start, selection))
         self.ready: deque[Delivery] = deque()
         self._progress = Progress(start.state)
         self._returned: Delivery | None = None  # It has left `ready`, and is not yet in `_progress`.
@@ -191,15 +198,18 @@ class Watch(BaseWatch[ReceivedRecord]):
 
 
 def _deliveries(
-    streams: Streams, position: StreamPosition, start: Start, prefix: str
+    streams: Streams, position: StreamPosition, start: Start, selection: Selection
 ) -> Iterator[list[Delivery]]:
     """Yield what the current node sends."""
     if position.since == "now":
-        yield [position.begin(*start.resolve_now(streams, prefix))]
+        yield [position.begin(*start.resolve_now(streams, selection))]
     since = start.from_call(position.since)
-    query = {"since": since, "prefix": prefix, "checkpoint": position.checkpoint or "new"}
+    query = {"since": since, "prefix": selection.query, "checkpoint": position.checkpoint or "new"}
     with closing(streams.stream(query)) as stream:
-        for lines in stream:
+        for number, lines in enumerate(stream):
+            # The stream is opened first, so that a wrong token gets the node's own refusal.
+            if number == 0 and not selection.is_exact:
+                _check_rights(streams, selection)
             batch = list[Delivery]()
             try:
                 for line in lines:
@@ -209,3 +219,23 @@ def _deliveries(
                     yield batch
                 raise
             yield batch
+
+
+class _Session(msgspec.Struct):
+    read: tuple[str, ...]
+
+
+def _check_rights(streams: Streams, selection: Selection) -> None:
+    """Raise NodeRefused if the token gets nothing of a prefix or a name.
+
+    The node cannot always refuse that itself, because it may have been asked for a superset.
+    """
+    try:
+        with streams.get("/v1/session") as response:
+            readable = response.decode(_Session).read
+    except NodeRefused as refused:
+        if refused.status in (403, 404):  # Early releases lack the route, and a proxy may hide it.
+            return
+        raise
+    if readable:  # The node has opened the stream, so an empty list means that it has not judged the token.
+        selection.require_readable(readable)

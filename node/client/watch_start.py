@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from node.client.encoding import with_query
 from node.client.progress import WatchState
 from node.client.request import LISTING_LIMIT
+from node.client.selection import Selection
 from node.client.stream import Streams
 from node.http_client.media_types import NDJSON
 from node.inputs.duration import duration_s
@@ -60,21 +61,21 @@ class Start:
                 return f"{math.ceil(duration_s(since) * 1000) + self._elapsed_ms()}ms"
         return since
 
-    def resolve_now(self, streams: Streams, prefix: str) -> tuple[str, list[ReceivedRecord]]:
+    def resolve_now(self, streams: Streams, selection: Selection) -> tuple[str, list[ReceivedRecord]]:
         """Return a cursor before the first new record, and the old records that may be sent nevertheless."""
         with streams.get("/v1/node") as response:
             elapsed_ms = self._elapsed_ms()
             clock = response.decode(_Clock)
         start_ms = clock.wall_ms - elapsed_ms
         old = list[ReceivedRecord]()
-        query = {"since": start_ms - BEFORE_NOW_MS, "prefix": prefix, "limit": LISTING_LIMIT}
+        query = {"since": start_ms - BEFORE_NOW_MS, "prefix": selection.query, "limit": LISTING_LIMIT}
         with streams.get(with_query("/v1/records", query)) as response:
             page = response.decode(RecordPage)
         cursor = page.next
         has_new = False
-        for record in _all_records(streams, page, prefix):
+        for record in _all_records(streams, page, selection):
             is_old = record.time_stamp < start_ms or (record.id, record.time_stamp) in self._posted
-            if is_old:
+            if is_old and selection.has(record):
                 old.append(record)
             if not has_new:
                 cursor = record.cursor
@@ -92,11 +93,11 @@ class Start:
         return math.ceil((time.monotonic() - self._called_s) * 1000)
 
 
-def _all_records(streams: Streams, first: RecordPage, prefix: str) -> Iterator[ReceivedRecord]:
+def _all_records(streams: Streams, first: RecordPage, selection: Selection) -> Iterator[ReceivedRecord]:
     """Yield a listing. Its rest comes in one response, because behind a load balancer pages never end."""
     yield from first.records
     if first.more:
-        path = with_query("/v1/records", {"since": first.next, "prefix": prefix})
+        path = with_query("/v1/records", {"since": first.next, "prefix": selection.query})
         with streams.get(path, {"accept": NDJSON}) as response:
             for _, record in response.items(ReceivedRecord):
                 yield record

@@ -1,0 +1,104 @@
+"""Which records a watch or a listing selects, and what it asks a node for. No sockets, no clock.
+
+Nodes select by prefixes of ids, and those before 0.9.0 read only the first `prefix` of a request. So unless
+the selection is a single prefix, the client asks for a superset and filters the answer:
+
+- For several prefixes, it sends an empty one first. A current node ignores that one. An earlier node reads
+  only that one, and sends all that the token may read.
+- For a name, it asks for the name's folder, because the ids of values need not begin with their name.
+"""
+
+import os
+from collections.abc import Sequence
+
+from node.client.record_batches import checked_strings
+from node.client.request import BadOption
+from node.http_client.errors import NodeRefused
+from node.schema.records import ReceivedRecord
+from validator.series import ENDED_TAG, id_under, name_in, tags_in, value_id
+
+# A node refuses a request with more prefixes.
+ASKED_MAX = 32
+
+
+class Selection:
+    """The records whose id begins with one of the prefixes, or that have one of the names.
+
+    Without either argument, it selects everything. Raises BadOption or TypeError.
+
+    Attributes:
+        prefixes, names: those that were given.
+        query: the values of `prefix` in a request.
+        is_exact: whether every node sends just the selected records, so that the client need not filter.
+    """
+
+    def __init__(self, prefix: str | Sequence[str] | None, names: str | Sequence[str] | None = None) -> None:
+        if prefix is None and names is None:
+            prefix = ""
+        self.prefixes = _strings("prefix", prefix)
+        self.names = frozenset(_strings("names", names))
+        if not self.prefixes and not self.names:
+            raise BadOption("an empty list selects nothing; give a prefix or a name, or '' for all records")
+        if "" in self.names:
+            raise BadOption("a name cannot be empty")
+        asked = {*self.prefixes, *map(folder_of, self.names)}
+        if len(asked) > ASKED_MAX >= len(self.prefixes):  # The names lie in too many folders.
+            asked = {os.path.commonprefix([*asked])}  # noqa: RUF071 - no paths
+        if "" in asked:
+            self.query = [""]
+        elif len(asked) == 1:
+            self.query = [*asked]
+        else:
+            self.query = ["", *sorted(asked)]
+        self.is_exact = len(self.prefixes) == 1 and not self.names
+
+    def has(self, record: ReceivedRecord) -> bool:
+        if record.id.startswith(self.prefixes):
+            return True
+        if name_in(record.id, record.attributes.get("series", "")) in self.names:
+            return True
+        # The notice that a check has ended is no value of its name. Only its id tells which check it was.
+        if ENDED_TAG in tags_in(record.attributes):
+            suffix = record.id.rpartition("~")[2]
+            return any(record.id == id_under(name, suffix) for name in self.names)
+        return False
+
+    def require_readable(self, readable: tuple[str, ...]) -> None:
+        """Raise NodeRefused if a token that may read these prefixes would get nothing of a prefix or name."""
+        for prefix in self.prefixes:
+            if not any(prefix.startswith(own) or own.startswith(prefix) for own in readable):
+                raise NodeRefused(403, "forbidden", f"the token may not read {prefix!r}")
+        for name in sorted(self.names):
+            ids = start_of_ids(name)
+            if not ids.startswith(readable):
+                detail = f"to watch {name!r}, the token must be allowed to read {ids.removesuffix('~')!r}"
+                raise NodeRefused(403, "forbidden", detail)
+
+
+def start_of_ids(name: str) -> str:
+    """Return what the ids of new values of `name` begin with, such as `home/` for `home/temp`."""
+    return value_id(name, "")[0]
+
+
+def folder_of(prefix: str) -> str:
+    """Return a prefix of the ids of all values whose names begin with `prefix`.
+
+    An id agrees with its name only up to the last slash, and holds only the beginning of a long name.
+    """
+    id = id_under(prefix, "x" * 32)
+    return id[: id.rfind("/") + 1]
+
+
+def require_one_prefix(prefix: object) -> None:
+    """Raise TypeError for several prefixes, in a call that takes one."""
+    if isinstance(prefix, list | tuple | set | frozenset):
+        raise TypeError(f"this call takes one prefix, not a {type(prefix).__name__}; call it once for each")
+
+
+def _strings(argument: str, given: str | Sequence[str] | None) -> tuple[str, ...]:
+    """Return the distinct texts of an argument that is one text or several."""
+    if given is None:
+        return ()
+    if isinstance(given, str):
+        return (given,)
+    return tuple(dict.fromkeys(checked_strings(argument, given)))
