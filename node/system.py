@@ -10,6 +10,7 @@ import io
 import os
 import shlex
 import signal
+import stat
 import sys
 import time
 from collections.abc import Callable, Generator, Sequence
@@ -29,6 +30,9 @@ OPEN_FILES_PORTABLE: Final = 10_240
 
 # Windows cannot wait for a key without a thread, which would take one more key from the shell at exit.
 KEY_POLL_S: Final = 0.05
+
+# Windows also cannot wait for the reader of a pipe to go.
+PIPE_POLL_S: Final = 0.5
 
 # macOS's TCP_USER_TIMEOUT, in seconds. `socket` has no name for it.
 _TCP_RXT_CONNDROPTIME: Final = 0x80
@@ -255,6 +259,45 @@ def _write_or_drop(write: "Callable[[ReadableBuffer], int]", data: "ReadableBuff
         return write(data)
     except BrokenPipeError:
         return memoryview(data).nbytes
+
+
+def has_lost_reader(*, wait: bool = False) -> bool:
+    """Return whether standard output is a pipe whose reader has gone. Nothing is written to find that out.
+
+    With `wait`, block until the reader has gone. The result is then False if the system cannot tell.
+    """
+    try:
+        output = sys.stdout.fileno()
+        mode = os.fstat(output).st_mode
+    except (OSError, ValueError):
+        return False
+    if not (stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode)):  # Node.js and ksh make their pipes of sockets.
+        return False
+    if sys.platform == "win32":
+        import ctypes
+        import msvcrt
+
+        # FILE_PIPE_LOCAL_INFORMATION has ten fields, and the ninth is `NamedPipeState`.
+        file_pipe_local_information, closing_state = 24, 4
+        handle = ctypes.c_void_p(msvcrt.get_osfhandle(output))
+        status, fields = (ctypes.c_size_t * 2)(), (ctypes.c_uint32 * 10)()
+        query = ctypes.windll.ntdll.NtQueryInformationFile
+        while query(handle, status, fields, ctypes.sizeof(fields), file_pipe_local_information) == 0:
+            if fields[8] == closing_state:
+                return True
+            if not wait:
+                break
+            time.sleep(PIPE_POLL_S)
+        return False
+    else:
+        import select
+
+        if not hasattr(select, "poll"):  # Some builds for macOS lack it.
+            return False
+        poll = select.poll()
+        # Some systems report nothing unless an event is asked for. This one never occurs on a pipe.
+        poll.register(output, select.POLLRDBAND)
+        return any(events & (select.POLLERR | select.POLLHUP) for _, events in poll.poll(None if wait else 0))
 
 
 def has_terminal() -> bool:
