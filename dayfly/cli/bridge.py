@@ -19,6 +19,7 @@ from dayfly.cli.options import node_options
 from dayfly.cli.watch import since_option, state_option
 from node.client import BadOption, Client, NodeRefused, ReceivedRecord
 from node.client.request import secret_option
+from node.client.selection import Selection
 from node.inputs.names import UNSAFE
 from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell
 from node.settings.certificates import trusting
@@ -131,7 +132,7 @@ def bridge(
     ways = " and ".join(way for way, is_used in (("from", receives), ("to", sends)) if is_used)
     tell(f"carrying {', '.join(topics)} {ways} {address}; Ctrl-C stops")
     if sends:
-        run_watch(client, since, feed_prefix(topics), state, sink, beside=carry_in)
+        run_watch(client, since, Selection(feed_prefix(topics)), state, sink, beside=carry_in)
     else:
         carry_in()
 

@@ -12,11 +12,13 @@ import msgspec
 from dayfly.cli.attributes import headline, manifest_in
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
-from dayfly.cli.prefixes import prefix_to_read
+from dayfly.cli.prefixes import prefixes_to_read, warn_of_missed_names
 from dayfly.cli.series.folding import READ_RECORDS_MAX, fold
 from dayfly.cli.series.plans import print_waiting
 from dayfly.cli.table import byte_size, print_table, time_span
 from node.client import Client, FileView, NodeRefused, Pause, ReceivedRecord
+from node.client.listing import listed
+from node.client.selection import Selection
 from node.process.terminal import EXIT_USAGE, end, shown_json
 
 
@@ -28,7 +30,12 @@ from node.process.terminal import EXIT_USAGE, end, shown_json
     help="List only records after this: a time span (10m: last ten minutes), a Unix time or a cursor.",
 )
 @click.option(
-    "--prefix", callback=prefix_to_read, metavar="TEXT", help="List only records whose id begins with TEXT."
+    "--prefix",
+    "prefixes",
+    multiple=True,
+    callback=prefixes_to_read,
+    metavar="TEXT",
+    help="List only records whose id begins with TEXT. Can be repeated.",
 )
 @click.option(
     "--search",
@@ -44,7 +51,7 @@ from node.process.terminal import EXIT_USAGE, end, shown_json
 @json_option
 def list_records(
     since: str | None,
-    prefix: str | None,
+    prefixes: tuple[str, ...],
     search: str | None,
     last: int | None,
     first: int | None,
@@ -65,10 +72,11 @@ def list_records(
     On a terminal, the command lists the newest records that fit, unless you give --last. A series is one row
     with its newest value, except in a search.
     """
+    selection = Selection(prefixes or "")
     if waiting:
         if since or search or last or first or files:
             end("--waiting works only with --prefix; leave out the other filters", EXIT_USAGE)
-        _list_waiting(client, prefix or "", wants_json(as_json))
+        _list_waiting(client, selection.prefixes, wants_json(as_json))
         return
     if first and last:
         end("give --limit for the oldest records or --last for the newest, not both", EXIT_USAGE)
@@ -76,83 +84,90 @@ def list_records(
     # The other lines are the header, the hint below the table, and the next prompt.
     fitting = None if as_json or last or first else max(shutil.get_terminal_size().lines - 3, 1)
     if not (as_json or files or search or first):
-        _list_folded(client, since, prefix, last or fitting or 1, None if last else READ_RECORDS_MAX)
+        _list_folded(client, since, selection, last or fitting or 1, None if last else READ_RECORDS_MAX)
         return
     # One more than fits, to learn whether there are older ones.
     limit = fitting + 1 if fitting else last
     kind = FileView if files else ReceivedRecord
     what: Literal["records", "files"] = "files" if files else "records"
-    with client.ask_list(
-        what, since=since, prefix=prefix, search=search, first=first, last=limit
-    ) as response:
-        items: Iterator[tuple[bytes, Any]] = response.items(kind)
-        found = reversed([*items]) if limit else items
-        if as_json:
-            for line, _ in found:
-                click.echo(shown_json(line))
-            return
-        listed = [item for _, item in found]
-    shown = listed[-fitting:] if fitting else listed
-    if files:
+    items: Iterator[tuple[bytes, Any]] = listed(
+        client, what, kind, selection, since=since, search=search, first=first, last=limit
+    )
+    found = reversed([*items]) if limit else items
+    if as_json:
+        for line, _ in found:
+            click.echo(shown_json(line))
+    else:
+        _print_fitting(what, [item for _, item in found], fitting)
+    warn_of_missed_names(client, selection, advises_name=False)
+
+
+def _print_fitting(what: Literal["records", "files"], items: Sequence[Any], fitting: int | None) -> None:
+    shown = items[-fitting:] if fitting else items
+    if what == "files":
         _print_files(shown)
     else:
         _print_records([(record.id, record) for record in shown])
-    if fitting and len(listed) > fitting:
+    if fitting and len(items) > fitting:
         click.echo(f"There are older {what}. To see them, use --last N or --search TEXT.")
 
 
-def _list_waiting(client: Client, prefix: str, as_json: bool) -> None:
-    rows = client.series(prefix=prefix, waiting=True)
+def _list_waiting(client: Client, prefixes: tuple[str, ...], as_json: bool) -> None:
+    # Prefixes can overlap. In sorted order they give sorted names.
+    rows = {row.name: row for each in sorted(prefixes) for row in client.series(prefix=each, waiting=True)}
     if not as_json:
         pauses = list[Pause]()
         with suppress(NodeRefused):  # a node of an earlier release
-            pauses = [pause for pause in client.pauses() if pause.name.startswith(prefix)]
-        print_waiting([*rows], pauses, now_ms())
+            pauses = [pause for pause in client.pauses() if pause.name.startswith(prefixes)]
+        print_waiting([*rows.values()], pauses, now_ms())
         return
-    for row in rows:
+    for row in rows.values():
         click.echo(shown_json(msgspec.json.encode(row)))
 
 
 def _list_folded(
-    client: Client, since: str | None, prefix: str | None, rows_max: int, read_max: int | None
+    client: Client, since: str | None, selection: Selection, rows_max: int, read_max: int | None
 ) -> None:
     # Most listings have no series, and need only the first request.
     limit = rows_max + 1
     while True:
-        with client.ask_list("records", since=since, prefix=prefix, last=limit) as response:
-            records = [record for _, record in response.items(ReceivedRecord)]
+        items = listed(client, "records", ReceivedRecord, selection, since=since, last=limit)
+        records = [record for _, record in items]
         rows, more = fold(records, rows_max)
         if more or len(records) < limit or limit == read_max:
             break
         limit = limit * 16 if read_max is None else min(limit * 16, read_max)
     more |= len(records) == limit
-    if prefix and not since and not prefix.endswith("/"):
-        # The id of a value of `home/temp` need not begin with `home/t`.
-        with suppress(NodeRefused):  # a node of an earlier release
-            named = islice(client.series(prefix=prefix), max(rows_max - len(rows), 0))
-            rows |= {row.name: row.newest for row in named if row.newest}
-        rows = dict(sorted(rows.items(), key=lambda row: row[1].time_stamp))
+    for prefix in selection.prefixes:
+        if prefix and not since and not prefix.endswith("/"):
+            # The id of a value of `home/temp` need not begin with `home/t`.
+            with suppress(NodeRefused):  # a node of an earlier release
+                named = islice(client.series(prefix=prefix), max(rows_max - len(rows), 0))
+                rows |= {row.name: row.newest for row in named if row.newest}
+            rows = dict(sorted(rows.items(), key=lambda row: row[1].time_stamp))
     _print_records([*rows.items()])
     if more and read_max:
         click.echo("There are older records. To see them, use --last N or --search TEXT.")
+    if since:
+        warn_of_missed_names(client, selection, advises_name=False)
 
 
-def _print_records(listed: Sequence[tuple[str, ReceivedRecord]]) -> None:
+def _print_records(rows: Sequence[tuple[str, ReceivedRecord]]) -> None:
     print_table(
         ["id", "age", "left", "bytes", "text"],
-        [[name, *_age_and_left(r), str((manifest_in(r) or r).size), headline(r)] for name, r in listed],
+        [[name, *_age_and_left(r), str((manifest_in(r) or r).size), headline(r)] for name, r in rows],
         spare=("bytes", "left", "age"),
         cut=True,
         empty="no records",
     )
 
 
-def _print_files(listed: Sequence[FileView]) -> None:
+def _print_files(files: Sequence[FileView]) -> None:
     print_table(
         ["id", "age", "left", "size", "here", "name"],
         [
             [f.id, *_age_and_left(f), byte_size(f.size), f"{f.chunks_here * 100 // f.chunks}%", f.name]
-            for f in listed
+            for f in files
         ],
         spare=("age", "left", "here"),
         cut=True,

@@ -1,6 +1,7 @@
-"""Warn of words that were meant for an option, such as `hours` in `--ttl 12 hours`.
+"""Warn of words that were meant for an option, such as `hours` in `--ttl 12 hours`, and of dropped ones.
 
-Commands with a free text take such words as that text. Scripts may rely on this, so it is no error.
+Commands with a free text take such words as that text, and the last of a repeated option counts. Scripts may
+rely on both, so neither is an error.
 """
 
 import math
@@ -27,6 +28,24 @@ _PUNCTUATION = re.compile(r"(?<=\w)(?<!\.\w)[.,:;]$")
 def warn_of_stray_words(command: click.Command, args: Sequence[str]) -> None:
     _warn_of_long_dashes(command, args)
     _warn_of_split_values(command, args)
+    _warn_of_repeats(command, args)
+
+
+def _warn_of_repeats(command: click.Command, args: Sequence[str]) -> None:
+    """Warn of a `--prefix` or `--node` that a later one overrides.
+
+    People expect these two to add up. Other options get no warning, as a wrapper may override its default.
+    """
+    options = [param for param in command.params if isinstance(param, click.Option) and not param.multiple]
+    for option in options:
+        flag = option.opts[0]
+        if flag not in ("--prefix", "--node"):
+            continue
+        values = {words[0] for given, _, words in _options_in(command, args) if given == flag}
+        if len(values) > 1:
+            # The values are not shown, because an address may hold a password.
+            fix = "for several nodes, write --node URL,URL" if option.metavar == "URL" else "give it once"
+            warn(f"only the last {flag} counts in this command; {fix}")
 
 
 def _warn_of_long_dashes(command: click.Command, args: Sequence[str]) -> None:
@@ -69,7 +88,7 @@ def _options_in(command: click.Command, args: Sequence[str]) -> Iterator[tuple[s
     while at < len(args) and args[at] != "--":
         flag, equals, value = args[at].partition("=")
         at += 1
-        if flag in metavars and at < len(args):
+        if flag in metavars and (equals or at < len(args)):
             if not equals:
                 value = args[at]
                 at += 1

@@ -3,13 +3,15 @@
 import shutil
 from functools import partial
 from pathlib import Path
+from typing import NoReturn
 
 import click
 
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
-from dayfly.cli.prefixes import prefix_to_read
+from dayfly.cli.prefixes import names_to_read, prefixes_to_read, warn_of_missed_names
 from node.client import Client
+from node.client.selection import Selection, start_of_ids
 from node.process.terminal import EXIT_USAGE, end
 
 since_option = click.option(
@@ -30,10 +32,19 @@ state_option = click.option(
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
 @click.option(
     "--prefix",
-    callback=prefix_to_read,
-    default="",
+    "prefixes",
+    multiple=True,
+    callback=prefixes_to_read,
     metavar="TEXT",
-    help="Print only records whose id begins with TEXT.",
+    help="Follow the records whose id begins with TEXT. Can be repeated.",
+)
+@click.option(
+    "--name",
+    "names",
+    multiple=True,
+    callback=names_to_read,
+    metavar="NAME",
+    help="Follow one value, file or check. Can be repeated, and adds to --prefix.",
 )
 @since_option
 @state_option
@@ -62,7 +73,8 @@ state_option = click.option(
 @json_option
 def watch(
     command: tuple[str, ...],
-    prefix: str,
+    prefixes: tuple[str, ...],
+    names: tuple[str, ...],
     since: str,
     state: Path | None,
     url: str | None,
@@ -77,7 +89,8 @@ def watch(
 
     \b
     dayfly watch
-    dayfly watch --prefix alerts/
+    dayfly watch --prefix alerts/ --prefix deploys/
+    dayfly watch --name home/temp -- ./on-change
     dayfly watch --state seen.json -- ./on-record
     dayfly watch --state seen.json --post https://example.org/hook
 
@@ -87,21 +100,37 @@ def watch(
     """
     program = shutil.which(command[0]) if command else None
     if command and program is None:
-        reason = f"there is no program {command[0]!r}; check its name and PATH"
-        if len(command) == 1:
-            reason += f", or write --prefix {command[0]} to see only records whose id begins with that"
-        end(reason, EXIT_USAGE)
+        _refuse_missing_program(command)
     if command and url is not None:
         end("give a command or --post, not both", EXIT_USAGE)
     if url is None and (only_text or secret):
         end("--plain and --secret work only with --post", EXIT_USAGE)
-    from dayfly.bridges.sink import run_command
+    selection = Selection(prefixes, names) if prefixes or names else Selection("")
     from dayfly.bridges.webhook import Webhook
-    from dayfly.cli.watch_run import run_watch
+    from dayfly.cli.watch_run import run_program, run_watch
     from node.delivery.sink import Sink
 
     # By its path, because Windows finds only .exe files by their name, and no .cmd.
-    sink = Sink(partial(run_command, (program, *command[1:])), parallel, retries) if program else None
+    sink = Sink(partial(run_program, (program, *command[1:])), parallel, retries) if program else None
     if url is not None:
         sink = Sink(Webhook(url, secret, now_ms, plain=only_text).send, parallel, retries)
-    run_watch(client, since, prefix, state, sink, as_json=wants_json(as_json))
+    advise = partial(warn_of_missed_names, client, selection, advises_name=True)
+    run_watch(client, since, selection, state, sink, as_json=wants_json(as_json), after_start=advise)
+
+
+def _refuse_missing_program(command: tuple[str, ...]) -> NoReturn:
+    """End with the likely cause. Click has passed an unknown option on, as the first word of COMMAND."""
+    word = command[0]
+    if word.startswith("-"):
+        from difflib import get_close_matches
+
+        context = click.get_current_context()
+        typed = word.partition("=")[0]
+        flags = [flag for param in context.command.params for flag in param.opts]
+        raise click.NoSuchOption(typed, possibilities=get_close_matches(typed, flags), ctx=context)
+    reason = f"there is no program {word!r}; check its name and PATH"
+    if len(command) == 1 and start_of_ids(word).startswith(word):
+        reason += f", or write --prefix {word} to see only records whose id begins with that"
+    elif len(command) == 1:
+        reason += f", or write --name {word} to see only the records of that name"
+    end(reason, EXIT_USAGE)

@@ -4,11 +4,13 @@ A record counts as done only after it was printed or its sink has finished with 
 state file. So delivery across restarts is at least once.
 """
 
+import errno
 import gc
 import math
+import os
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -17,17 +19,19 @@ import click
 import msgspec
 import trio
 
-from dayfly.bridges.sink import BatchRunner, BatchSink, BridgeError, SinkRunner
+from dayfly.bridges.sink import BatchRunner, BatchSink, BridgeError, SinkRunner, run_command
 from dayfly.cli.attributes import headline
 from eventbus.wakeup import Wakeup
 from node.client import Client, ReceivedRecord
 from node.client.async_watch import AsyncWatch
 from node.client.progress import Delivery, Progress
+from node.client.selection import Selection
 from node.client.state_file import StateFile
+from node.delivery.failure import Failure
 from node.delivery.sink import Sink
 from node.inputs.names import plain
 from node.process.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, end, first_error, shown_json, tell
-from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
+from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS, has_lost_reader
 from validator.series import name_in
 
 # Shortest interval between saves; one takes about 10 ms.
@@ -46,16 +50,21 @@ _SIGNALS = (*STOP_SIGNALS, *HANGUP_SIGNALS, *QUIT_SIGNALS)
 def run_watch(
     client: Client,
     since: str,
-    prefix: str,
+    selection: Selection,
     state: Path | None,
     sink: Sink[ReceivedRecord] | BatchSink | None,
     *,
     as_json: bool = False,
     beside: Callable[[], None] | None = None,
+    after_start: Callable[[], None] | None = None,
 ) -> None:
     """Pass new records to `sink`, or print them if it is None, until a signal arrives.
 
-    `beside` runs in a thread meanwhile, and its error ends the watch. Raises NodeRefused or NodeUnreachable.
+    A watch that prints also ends when its reader has gone. Raises NodeRefused or NodeUnreachable.
+
+    Args:
+        beside: runs in a thread meanwhile, and its error ends the watch.
+        after_start: does the same, but only once a node has answered, so that it cannot delay the start.
     """
     if isinstance(sink, BatchSink):
         gc.set_threshold(_BATCH_GC_THRESHOLD)
@@ -65,19 +74,32 @@ def run_watch(
     except (OSError, ValueError) as error:
         why = getattr(error, "strerror", None) or error
         end(f"--state: cannot continue from {state} ({why}); delete the file to start again", EXIT_REFUSED)
-    watch = client.watch(since=since, prefix=prefix, resume=resume)
+    watch = client.watch(since=since, prefix=selection.prefixes, names=[*selection.names], resume=resume)
     watch.report = tell
     # Any other `since` is not saved: the next run has it on its command line, perhaps with a typo corrected.
     progress = Progress(watch.state() if since == "now" else resume)
     run = _WatchRun(AsyncWatch(watch), progress, file, as_json)
     try:
-        trio.run(run.follow, sink, beside)
+        trio.run(run.follow, sink, beside, after_start)
     except BaseExceptionGroup as group:
         if isinstance(first := first_error(group), BridgeError):
             end(str(first), EXIT_REFUSED)
         raise first from None
     if run.stopped_by == signal.SIGINT:
         sys.exit(EXIT_INTERRUPTED)
+
+
+async def run_program(command: Sequence[str], record: ReceivedRecord) -> Failure | None:
+    """Run the command of a watch. If it fails while our output has no reader, raise BrokenPipeError.
+
+    The command shares that output. If it prints, it would fail for every record, and each would be skipped.
+    A command that prints nothing needs no reader, so its watch goes on.
+    """
+    failure = await run_command(command, record)
+    if failure is not None and has_lost_reader():
+        tell(f"{record.id}: {failure.reason}; the output has no reader, so the watch ends")
+        raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE))
+    return failure
 
 
 class _WatchRun:
@@ -87,12 +109,16 @@ class _WatchRun:
         self._state = state
         self._as_json = as_json
         self._changed = Wakeup()  # the state file is stale
+        self._started = trio.Event()
         self._idle_save_at_s = -math.inf
         self._save_error = ""
         self.stopped_by: int | None = None
 
     async def follow(
-        self, sink: Sink[ReceivedRecord] | BatchSink | None, beside: Callable[[], None] | None
+        self,
+        sink: Sink[ReceivedRecord] | BatchSink | None,
+        beside: Callable[[], None] | None,
+        after_start: Callable[[], None] | None,
     ) -> None:
         await self._save()
         if self._save_error:
@@ -108,6 +134,10 @@ class _WatchRun:
                     nursery.start_soon(self._keep_state)
                     if beside is not None:
                         nursery.start_soon(partial(trio.to_thread.run_sync, beside, abandon_on_cancel=True))
+                    if after_start is not None:
+                        nursery.start_soon(self._run_after_start, after_start)
+                    if runner is None:
+                        nursery.start_soon(self._end_without_reader)
                     await nursery.start(self._follow_signals, nursery, runner)
                     await (self._print() if runner is None else runner.run(self._wait_for_batch))
                     nursery.cancel_scope.cancel()
@@ -115,8 +145,18 @@ class _WatchRun:
             with trio.CancelScope(shield=True):
                 await self._save()
 
+    async def _run_after_start(self, function: Callable[[], None]) -> None:
+        await self._started.wait()
+        await trio.to_thread.run_sync(function, abandon_on_cancel=True)
+
+    async def _end_without_reader(self) -> None:
+        if await trio.to_thread.run_sync(partial(has_lost_reader, wait=True), abandon_on_cancel=True):
+            # A cancellation could come between printing a record and counting it as done.
+            self._watch.close()
+
     async def _wait_for_batch(self) -> list[Delivery]:
         batch = await self._watch.wait_for_batch()
+        self._started.set()
         for delivery in batch:
             self._progress.begin(delivery)
         if trio.current_time() >= self._idle_save_at_s:

@@ -29,12 +29,16 @@ from tests.processes import wait_until
         ("up --print-config --files-max 50 GB", 2, "--files-max '50 GB'"),
         ("list --prefix 'alerts/*'", 0, "--prefix alerts/"),
         ("list --prefix 'alerts/#'", 0, "--prefix alerts/"),
-        ("list --prefix alerts/,b/", 0, "--prefix alerts/"),
+        ("list --prefix alerts/,b/", 0, "--prefix alerts/ --prefix b/"),
         ("post --prefix alerts x", 0, "--prefix alerts/"),
         ("post --prefix 'alerts/*' x", 0, "--prefix alerts/"),
         ("send --prefix backup LICENSE", 0, "--prefix backup/"),
         ("post --prefix /alerts/ x", 0, "--prefix alerts/"),
-        ("list --prefix 'alerts/ b/'", 0, "--prefix alerts/"),
+        ("list --prefix 'alerts/ b/'", 0, "--prefix alerts/ --prefix b/"),
+        ("post --prefix a/ --prefix=b/ x", 0, "give it once"),
+        ("post --node 127.0.0.1:1 x --node=127.0.0.1:2", 3, "--node URL,URL"),
+        ("watch --node 127.0.0.1:1 --name home/", 3, "--prefix home/"),
+        ("watch home/temp", 2, "--name home/temp to see only the records of that name"),
         ("post --tag a, b hello", 0, "--tag a,b"),
         ("post \N{EM DASH}ttl 10m hello", 0, "--ttl"),
         ("set home/temp=21.5", 1, "dayfly set home/temp 21.5"),
@@ -46,6 +50,16 @@ def test_a_mistake_is_named_with_what_to_type(run, line, code, fix):
     done = run(*shlex.split(line))
     assert done.code == code
     assert f" {fix}\n" in done.err
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [("--sinse 10m", ["--sinse", "--since"]), ("--sinse=10m -- true", ["--since"]), ("--once", ["--once"])],
+)
+def test_a_mistyped_option_of_watch_is_not_taken_for_a_program(run, line, words):
+    done = run("watch", *line.split())
+    assert done.code == 2
+    assert all(word in done.err for word in ["No such option", *words])
 
 
 def test_a_split_time_keeps_its_meaning(run, client):
@@ -71,6 +85,10 @@ def test_a_split_time_keeps_its_meaning(run, client):
         "post done \N{EM DASH} at last",
         "post --title Hello, world",
         "list --prefix al",
+        "list --prefix a/ --prefix b/",
+        "post --prefix a/ --prefix a/ x",
+        "post --ttl 1h --ttl 2h x",
+        "expect b/j --within 26h -- true --node a --node b",
         "list --prefix 'Smith, J'",
     ],
 )

@@ -1,0 +1,69 @@
+"""`watch` and `list` with several prefixes, and `watch --name`."""
+
+import json
+
+import pytest
+
+from tests.dayfly.cli.watchers import watching
+from tests.dayfly.commands import on_terminal
+from tests.processes import wait_until
+
+
+def texts(done):
+    return [line["raw"] for line in done.lines]
+
+
+def test_a_watch_runs_its_command_for_prefixes_and_a_name_that_is_new(node, client, tmp_path):
+    options = ("--prefix", "alerts/", "--prefix", "deploys/", "--name", "home/temp")
+    with watching(tmp_path, tmp_path / "state", node, *options, "--", "sh", "-c", "cat; echo") as watch:
+        client.post("other", prefix="logs/")
+        client.post("alert", prefix="alerts/")
+        client.set("home/temperature", "other")
+        client.set("home/temp", "22")
+        client.post("deploy", prefix="deploys/")
+        wait_until(lambda: "deploy" in watch.out.read_text(), "the last record arrives")
+        assert watch.out.read_text().split() == ["alert", "22", "deploy"]
+        assert watch.err.read_text() == ""
+
+
+def test_a_prefix_that_misses_the_values_of_a_name_gets_advice(node, client, run, tmp_path):
+    client.set("garden/temp", "12")
+    with watching(tmp_path, tmp_path / "state", node, "--prefix", "garden/te") as watch:
+        wait_until(lambda: "write --name garden/temp\n" in watch.err.read_text(), "the watch warns")
+        client.post("plain", id="garden/tent")
+        wait_until(lambda: "plain" in watch.out.read_text(), "the watch goes on")
+        assert json.loads(watch.out.read_text())["id"] == "garden/tent"
+    done = run("list", "--prefix", "garden/temp")
+    assert (done.code, done.out) == (0, "")
+    assert "write --prefix garden/\n" in done.err
+
+
+@pytest.mark.parametrize("prefixes", ["shed/door", "shed/light shed/", "shed/loft/light", "sh"])
+def test_a_prefix_that_misses_nothing_gets_no_advice(client, run, prefixes):
+    client.post("open", id="shed/door")
+    client.set("shed/light", "on")
+    client.set("shed/loft/light", "on")
+    done = run("list", *(f"--prefix={each}" for each in prefixes.split()))
+    assert done.lines
+    assert done.err == ""
+
+
+def test_list_selects_the_union_in_each_of_its_forms(node, client, run, tmp_path):
+    for id in ("l/a/1", "l/b/1", "l/c/1", "l/a/2", "l/c/2"):
+        client.post(id, id=id)
+    both = ("list", "--prefix", "l/b/", "--prefix", "l/a/")
+    assert texts(run(*both)) == ["l/a/1", "l/b/1", "l/a/2"]
+    assert texts(run(*both, "--last", "2")) == ["l/b/1", "l/a/2"]
+    assert texts(run(*both, "--limit", "2")) == ["l/a/1", "l/b/1"]
+    assert texts(run(*both, "--search", "/1")) == ["l/a/1", "l/b/1"]
+    assert "l/c/2" in texts(run(*both, "--prefix", ""))
+    table = on_terminal(*both, "--node", node.url).splitlines()
+    assert [row.split()[0] for row in table[1:]] == ["l/a/1", "l/b/1", "l/a/2"]
+
+    (tmp_path / "file").write_text("bytes")
+    for folder in "abc":
+        client.send(tmp_path / "file", id=f"l/{folder}/file")
+        client.schedule("later", delay="1h", name=f"l/{folder}/plan")
+    assert [line["id"] for line in run(*both, "--files").lines] == ["l/a/file", "l/b/file"]
+    waiting = run(*both, "--prefix", "l/a/p", "--waiting")
+    assert [line["name"] for line in waiting.lines] == ["l/a/plan", "l/b/plan"]
