@@ -328,12 +328,9 @@ def refusal(id: str, problem: Problem) -> ReceiptView:
 
 async def _settle(node: Core, act: Callable[[], Submission], wait: Wait | None) -> ReceiptView:
     with begin_wait(node, 1, wait) as waiter:
-        if waiter is None:
-            view, record = _receipt(node, act())
-        else:
-            with waiter.one_write():
-                view, record = _receipt(node, act())
-                waiter.ask([record.digest])
+        view, record = _receipt(node, act())
+        if waiter is not None:
+            waiter.ask([record.digest])
         await wait_until_saved(node, record, wait, view.warning)
         if waiter is not None:
             await waiter.wait()

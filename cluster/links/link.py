@@ -1,8 +1,8 @@
 """One established link: a reader task, and a writer task that drains the outbox.
 
 Only `run` awaits, so a slow peer slows only its own link. While the writer is idle, senders write to the
-socket directly. But `Confirm`s and `Held`s that follow each other closely are left to the writer, which sends
-them together.
+socket directly. But the writes of a request that waits for peers, and `Confirm`s and `Held`s that follow each
+other closely, are left to the writer, which sends them together.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -62,7 +62,6 @@ class Link:
         self._has_work = Wakeup()
         self.is_idle = False  # whether the writer task sleeps, and nothing waits to be sent
         self._unsent = b""  # sealed bytes that are not sent yet; they may begin in the middle of a frame
-        self._corked: bytes | None = None  # frames that wait for `uncork`
         self._until_closed = trio.CancelScope()
         self._bye: Bye | None = None
         self._heard_bye = False
@@ -109,17 +108,6 @@ class Link:
     def defer(self) -> None:
         """Leave the next write to the writer task, so that it also has what other tasks send meanwhile."""
         self._wake_writer()
-
-    def cork(self) -> None:
-        """Hold direct writes back until `uncork`, which must follow before any other task runs."""
-        self._corked = b""
-
-    def uncork(self) -> None:
-        """Send what was held back with one write, which wakes the peer only once."""
-        frames = self._corked
-        self._corked = None
-        if frames:
-            self._write_now(frames)
 
     def count_admitted(self, records: Sequence[WireRecord]) -> None:
         """Count processed records, and send an `Ack` when one is due."""
@@ -223,9 +211,6 @@ class Link:
     # Waking nine writer tasks costs more than nine writes. So the writer task only sends what the kernel did
     # not accept at once.
     def _write_now(self, frames: bytes) -> None:
-        if self._corked is not None:
-            self._corked += frames
-            return
         data = self.connection.seal(frames)
         self._unsent = data[send_now(self.connection.stream, data) :]
         if self._unsent:

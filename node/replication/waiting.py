@@ -7,8 +7,8 @@ this node and can fall again.
 
 import math
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from types import TracebackType
 from typing import Self
 
@@ -149,6 +149,9 @@ class Waiter:
 
     def __enter__(self) -> Self:
         self._waiters.waiting_records += self._records
+        # A record's push and its question then share one write, which wakes each peer only once.
+        for link in self._cluster.links.values():
+            link.defer()
         return self
 
     def __exit__(
@@ -162,23 +165,6 @@ class Waiter:
     @property
     def satisfied(self) -> bool:
         return not self._open
-
-    @contextmanager
-    def one_write(self) -> Iterator[None]:
-        """Let a record's push and its question share one write to each peer. The block must not await.
-
-        While other requests wait, more are likely to follow, and that write is deferred to take theirs too.
-        """
-        links = list(self._cluster.links.values())
-        for link in links:
-            link.cork()
-            if self._waiters.by_question:
-                link.defer()
-        try:
-            yield
-        finally:
-            for link in links:
-                link.uncork()
 
     def ask(self, digests: Sequence[bytes]) -> None:
         """Ask the peers whether they hold these records. Call it right after they were stored."""

@@ -114,7 +114,7 @@ async def test_the_answers_equal_those_of_quart(monkeypatch):
 
 
 async def test_records_and_their_questions_share_writes(monkeypatch):
-    """The first post is sent at once. Those that follow go together, however slow the machine is."""
+    """Posts that arrive together leave in one write with their questions, however slow the machine is."""
     monkeypatch.setattr("cluster.links.link.BUSY_S", -1)
     monkeypatch.setattr("eventbus.pacer.BUSY_S", -1)
     async with site_with_peer(fast=True) as (it, _, _):
@@ -131,4 +131,4 @@ async def test_records_and_their_questions_share_writes(monkeypatch):
         async with trio.open_nursery() as posts:
             for _ in range(3):
                 posts.start_soon(publish_with_receipt, it.node, PostedRecord("text"), Wait(2, 0.01))
-    assert [kinds for kinds in writes if Push in kinds] == [[Push, Confirm], [Confirm, Confirm, Push, Push]]
+    assert [kinds for kinds in writes if Push in kinds] == [[Confirm] * 3 + [Push] * 3]
