@@ -22,6 +22,9 @@ CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"
 # RFC 8446 section 5.1. No HTTP request or Redis command begins with this byte.
 _HANDSHAKE_RECORD: Final = b"\x16"
 
+# Session tickets and answers to key updates wait for the next write. One such answer has 27 bytes.
+PENDING_BYTES_MAX: Final = 64 * 1024
+
 # OpenSSL's reasons for a key that does not belong to the certificate.
 _MISMATCHES: Final = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
 
@@ -99,7 +102,7 @@ class ClientTls:
     def __init__(self, transport: trio.SocketStream, context: ssl.SSLContext) -> None:
         self._transport = transport
         self._channel = TlsChannel(context, dialled=False)
-        self._tickets = b""
+        self._pending = b""  # what OpenSSL has written by itself
 
     async def handshake(self) -> bool:
         """Do the handshake, and return whether it succeeded."""
@@ -111,7 +114,7 @@ class ClientTls:
             else:
                 # Only session tickets are left, which go with the first answer. A client that closes while
                 # they are unread would reset the connection, and could lose its request.
-                self._tickets = self._channel.outgoing()
+                self._pending = self._channel.outgoing()
         except LinkError as error:
             if isinstance(error, TlsError) and error.code == "plain-http":
                 with suppress(LinkError):  # A person may read this answer in a browser.
@@ -140,20 +143,24 @@ class ClientTls:
             if not self._channel.is_closed:
                 raise
             return b""
-        # OpenSSL answers a key update with the next write, so this can only be its refusal to renegotiate.
-        # Such refusals would pile up for a client that does not read.
-        if self._channel.outgoing():
-            raise TlsError("failed", "the client has tried to renegotiate")
+        # OpenSSL answers a key update with the next write, or when the next update arrives. TLS 1.2 has no
+        # updates, so there the bytes are its refusal to renegotiate.
+        if answer := self._channel.outgoing():
+            if self._channel.version == "TLSv1.2":
+                raise TlsError("failed", "the client has tried to renegotiate")
+            self._pending += answer
+            if len(self._pending) > PENDING_BYTES_MAX:
+                raise TlsError("failed", "the client has updated its keys too often without a response")
         # While a key update is incomplete, OpenSSL refuses to write, and `seal` would drop its data.
         if self._channel.version is None:
             raise TlsError("failed", "the client has split a key update")
         return data
 
     def seal(self, data: bytes | memoryview) -> bytes:
-        tickets, self._tickets = self._tickets, b""
+        pending, self._pending = self._pending, b""
         if len(data) <= TLS_RECORD_BYTES:
-            return tickets + self._channel.seal(data)
-        return b"".join([tickets, *map(self._channel.seal, _records(data))])
+            return pending + self._channel.seal(data)
+        return b"".join([pending, *map(self._channel.seal, _records(data))])
 
 
 def _records(data: bytes | memoryview) -> list[memoryview]:

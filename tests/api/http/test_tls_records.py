@@ -285,6 +285,22 @@ async def test_a_client_can_update_its_keys(https_files):
         for update in (b"k\n", b"K\n"):  # The second asks the server to update its keys too.
             await type_in(update, b"KEYUPDATE")
             await type_in(GET.replace(b"\r", b""), b"hello")
+        for _ in range(3):  # No response lies between these.
+            await type_in(b"K\n", b"KEYUPDATE")
+        await type_in(GET.replace(b"\r", b""), b"hello")
+
+
+async def test_answers_to_key_updates_do_not_pile_up(https_files, monkeypatch):
+    monkeypatch.setattr("api.http.tls.PENDING_BYTES_MAX", 30)  # enough for one answer
+    async with (
+        running(PlainApp(), tls=server_context(*https_files)) as server,
+        s_client(server, "-tls1_3") as type_in,
+    ):
+        await type_in(GET.replace(b"\r", b""), b"hello")
+        for _ in range(3):
+            await type_in(b"K\n", b"KEYUPDATE")
+        await eventually(lambda: server.statistics.connections_open == 0, within_s=10)
+        assert server.statistics.connections_failed == 0
 
 
 async def test_a_client_that_tries_to_renegotiate_is_disconnected(https_files):
