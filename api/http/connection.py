@@ -5,6 +5,11 @@ task for each request. Two cancel scopes carry the timeouts, so that no request 
 (head, keep-alive, drain) moves the deadline of `_reading`, and `_all_tasks` ends the work for a client that
 has gone. The TLS handshake and each write have timeouts of their own.
 
+A request that runs must get its answer, so none begins while `_reading` is cancelled. A deadline or a stop
+can come in the same pass of the event loop as a request, and a cancellation cannot be undone. So the bytes
+wait in `_late` for a new `_reading`. At a stop they are dropped instead, and the client can repeat its
+request.
+
 With TLS, sealed bytes must leave whole and in order. So a piece is sealed only just before it is written:
 while `_sealed` is empty, and no other task holds `_sending`. A write that fails or is cancelled halfway
 resets the connection.
@@ -14,6 +19,7 @@ import math
 import re
 import ssl
 from collections.abc import Awaitable
+from contextlib import suppress
 from typing import Any, Final
 
 import trio
@@ -40,6 +46,9 @@ UPLOAD_RECEIVE_BYTES_MAX: Final = 1024 * 1024
 
 # How long the fast path waits for all packets of a body. A slower one goes to h11, and its time limits.
 FAST_WAIT_S: Final = 0.05
+
+# The time limit for bytes that have arrived together with a deadline. Any progress replaces it by another.
+LATE_S: Final = 0.05
 
 # `write_timeout_s` applies to each piece of this size. Only one piece at a time has a sealed copy.
 WRITE_BYTES: Final = 64 * 1024
@@ -72,6 +81,7 @@ class ClientConnection:
         self._slot: ClientSlot
         self._unsent = b""  # what `_send_now` has left for the next write
         self._sealed = b""  # what `_write_now` has sealed and not written; it goes before all other bytes
+        self._late = b""
         self._left_s = 0.0
 
     async def run(self) -> None:
@@ -112,12 +122,8 @@ class ClientConnection:
     async def _begins_with_tls(self) -> bool | None:
         """Return None if the client stays silent for as long as a head may take, or the server stops."""
         is_stopping, start_s = self._state.context.terminated.is_set, trio.current_time()
-        with trio.move_on_after(0 if is_stopping() else self._limits.head_timeout_s) as waiting:
-            self._state.idle.add(waiting)
-            try:
-                is_tls = await begins_with_tls(self._transport)
-            finally:
-                self._state.idle.discard(waiting)
+        with trio.move_on_after(self._limits.head_timeout_s) as waiting, self._state.while_idle(waiting):
+            is_tls = await begins_with_tls(self._transport)
             self._silent_s = 0.0 if is_tls else trio.current_time() - start_s
             return is_tls
         self._count_cut(not is_stopping())
@@ -182,15 +188,16 @@ class ClientConnection:
     async def _read(self) -> None:
         """Read requests until the client stops sending, then set a deadline for the remaining responses."""
         limits, is_stopping = self._limits, self._state.context.terminated.is_set
-        may_still_read = False
-        self._state.idle.add(self._reading)
         self._reading.deadline = trio.current_time() + limits.head_timeout_s - self._silent_s
         self._idle = False  # the deadline for the first request is already set
-        if is_stopping():
-            self._reading.cancel()  # the server began to stop after it had accepted this connection
-        with self._reading:
-            may_still_read = await self._read_requests()
-            await self._drain()
+        while True:
+            may_still_read = False
+            with self._reading, self._state.while_idle(self._reading):
+                may_still_read = await self._read_requests()
+                await self._drain()
+            if self._http.finished or is_stopping() or not await self._has_late_bytes():
+                break
+            self._reading = trio.move_on_after(LATE_S)
         self._client_ended = True
         if self._reading.cancelled_caught and not (self._idle or self._http.finished or is_stopping()):
             self._count_cut(True)
@@ -198,18 +205,32 @@ class ClientConnection:
         self._all_tasks.deadline = trio.current_time() + self._left_s
         await self._http.hang_up()
 
+    async def _has_late_bytes(self) -> bool:
+        """Return whether `_reading` has timed out, but bytes have arrived. They are then in `_late`."""
+        if self._reading.cancelled_caught and not self._late:
+            # A node that was frozen can notice its deadlines before it notices its sockets.
+            with (
+                trio.move_on_after(0),
+                suppress(trio.BrokenResourceError, trio.ClosedResourceError, TlsError),
+            ):
+                self._late = await self._receive(RECEIVE_BYTES_MAX, expected=True)
+        return bool(self._late)
+
     async def _read_requests(self) -> bool:
         """Return whether the client may still be waiting for a response."""
         is_first = not self._reading.cancel_called
         while True:
             try:
-                data = await self._receive(self._receive_bytes(), expected=is_first)
-                self._may_write_now, is_first = True, False
+                data = self._late or await self._receive(self._receive_bytes(), expected=is_first)
+                self._late, self._may_write_now, is_first = b"", True, False
+                if self._reading.cancel_called:
+                    self._late = data
+                    return False
                 if data and self._http.between_requests and not self._http.finished:
                     self._slot.repeats_requests = _PREFERS_HEALTH.search(data) is not None
                     if self._is_abandoned():
                         return False
-                    if self._slot.subscriber is not None and not await self._slot.resume():
+                    if self._slot.subscriber is not None and not await self._resume():
                         return False
                     data = await self._answer_posts(data)
                     if not (data or self._http.finished):
@@ -228,6 +249,13 @@ class ClientConnection:
             if not data:
                 return self._http.answering
             del data  # while we wait for more, do not keep a text that may be retracted
+
+    async def _resume(self) -> bool:
+        """Call `ClientSlot.resume`, which has its own time limit. Nothing may cancel `_reading` meanwhile."""
+        self._set_idle(False)
+        has_place = await self._slot.resume()
+        self._set_idle(True)
+        return has_place
 
     def _receive(self, bytes_max: int, *, expected: bool = False) -> Awaitable[bytes]:
         if self._tls is None:

@@ -60,8 +60,9 @@ class HttpLimits:
     # kilobytes at once, and then nothing until a client on a slow link has read them.
     write_timeout_s: float = 60.0
 
-    # Long enough for clients that send a request every 5 s.
-    keep_alive_timeout_s: float = 15.0
+    # A request fails if it crosses the close, so this must not be a usual period of senders. It also outlasts
+    # the minute for which nginx keeps a connection.
+    keep_alive_timeout_s: float = 75.0
 
     # How long a request may go on after its client has gone, and how long input is drained after the last
     # response (RFC 9112 section 9.6).

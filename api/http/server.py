@@ -15,7 +15,6 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
-from functools import partial
 from typing import Final
 
 import trio
@@ -26,7 +25,7 @@ from api.access.rules import Access
 from api.http.connection import ClientConnection
 from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler
-from api.http.state import ServerState
+from api.http.state import KeptConnections, ServerState
 from api.statistics import ServerStatistics
 from cluster.links.transport import listening_socket
 from cluster.pacing import LogLimit
@@ -59,6 +58,7 @@ async def serve(
     fast_routes: Mapping[bytes, Handler] | None = None,
     fast_topics: FastTopics | None = None,
     trouble: Callable[[], str] = str,
+    kept: KeptConnections | None = None,
     task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve until `shutdown` returns, then give open requests `graceful_timeout_s` to end.
@@ -71,6 +71,7 @@ async def serve(
         fast_routes: the handlers of the fast path, by path.
         fast_topics: its handler for ntfy topics.
         trouble: returns the word for `Dayfly-Health`, or "" if the node is well.
+        kept: collects the idle connections, so that they also yield to the clients of another port.
         task_status: receives the server's URL once it listens.
 
     Raises:
@@ -79,7 +80,14 @@ async def serve(
     """
     fitted = fit_to_files(limits)
     state = ServerState(
-        fitted, statistics, access, fast_routes, fast_topics, also_plain=also_plain, trouble=trouble
+        fitted,
+        statistics,
+        access,
+        fast_routes,
+        fast_topics,
+        also_plain=also_plain,
+        trouble=trouble,
+        kept=kept,
     )
     wrapped = ASGIWrapper(app)
 
@@ -89,18 +97,29 @@ async def serve(
         await ClientConnection(state, wrapped, tls, stream).run()
 
     with listen_for_clients(bind, limits) as listener:
-        async with trio.open_nursery() as connections:
-            accept = partial(accept_clients, listener, run_connection, connections)
-            async with trio.open_nursery() as accepting:
-                accepting.start_soon(accept)
-                accepting.start_soon(state.access.grant_watcher.run)
-                task_status.started([_url(listener, tls is not None)])
-                await shutdown()
-                await state.context.terminated.set()  # from now on, each response closes its connection
-                accepting.cancel_scope.cancel()
-            listener.close()
-            state.close_idle()
-            connections.cancel_scope.deadline = trio.current_time() + limits.graceful_timeout_s
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(state.access.grant_watcher.run)
+            task_status.started([_url(listener, tls is not None)])
+            await serve_until(shutdown, listener, run_connection, state)
+            nursery.cancel_scope.cancel()
+
+
+async def serve_until(
+    shutdown: Callable[[], Awaitable[None]],
+    listener: socket.socket,
+    serve_one: Callable[[trio.SocketStream], Awaitable[None]],
+    state: ServerState,
+) -> None:
+    """Accept clients until `shutdown` returns. Then close the idle ones, and let the others finish."""
+    async with trio.open_nursery() as connections:
+        async with trio.open_nursery() as accepting:
+            accepting.start_soon(accept_clients, listener, serve_one, connections)
+            await shutdown()
+            await state.context.terminated.set()  # from now on, each response closes its connection
+            accepting.cancel_scope.cancel()
+        listener.close()
+        state.close_idle()
+        connections.cancel_scope.deadline = trio.current_time() + state.limits.graceful_timeout_s
 
 
 def listen_for_clients(bind: str, limits: HttpLimits) -> socket.socket:

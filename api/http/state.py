@@ -1,8 +1,8 @@
 """The state that all connections of one HTTP server share: limits, and what is in use."""
 
 import math
-from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Generator, Mapping
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from typing import Final
 
@@ -28,7 +28,8 @@ from node.replication.waiting import AWAITED_RECORDS_MAX
 PLACE_WAIT_S: Final = 0.5
 
 # A flood of connections must not displace a publisher at work. So a connection that was used within this time
-# yields only to its own address, unless its client repeats requests.
+# yields only to its own address, unless its client repeats requests. A subscriber between two long polls does
+# not even yield to that.
 IN_USE_S: Final = 2.0
 
 # A WebSocket may always hold this much, so that others cannot keep it from subscribing.
@@ -40,6 +41,10 @@ AWAITED_PER_ADDRESS_MAX: Final = AWAITED_RECORDS_MAX * 15 // 16
 # The slot of the connection that the current task serves.
 CURRENT_SLOT: Final = ContextVar["ClientSlot"]("slot")
 
+# The connections that have answered a request and wait for the next, longest idle first. Each has a function
+# that ends it, or returns False if its next request has begun to arrive.
+KeptConnections = dict["ClientSlot", Callable[[], bool]]
+
 
 class ServerState:
     """Limits and counters, shared by all connections.
@@ -49,8 +54,7 @@ class ServerState:
         fast_lines: maps `POST PATH HTTP/1.1` to PATH, for each of them.
         also_plain: whether a port with a certificate also takes clients without TLS.
         idle: the connections between two requests, which a shutdown closes.
-        kept: the connections that have answered a request and wait for the next, longest idle first. Each has
-            a function that ends it, or returns False if its next request has begun to arrive.
+        kept: servers that share `statistics` count their connections together, so they must share this too.
         large_answers: the answers above `SMALL_ANSWER_BYTES_MAX` that are being sent to readers.
         config, context: what hypercorn's classes need.
     """
@@ -65,6 +69,7 @@ class ServerState:
         *,
         also_plain: bool = False,
         trouble: Callable[[], str] = str,
+        kept: KeptConnections | None = None,
     ) -> None:
         self._trouble = trouble
         self.also_plain = also_plain
@@ -75,7 +80,7 @@ class ServerState:
         self.fast_topics = fast_topics
         self.fast_lines = {b"POST %b HTTP/1.1" % path: path.decode() for path in self.fast_routes}
         self.idle: set[trio.CancelScope] = set()
-        self.kept: dict[ClientSlot, Callable[[], bool]] = {}
+        self.kept: KeptConnections = {} if kept is None else kept
         self.connections_by_address = AddressCounter()
         self.subscribers_by_address = AddressCounter()
         self.subscribed = 0  # since the start
@@ -122,20 +127,39 @@ class ServerState:
 
     def make_room(self, address: str | None) -> str | None:
         """At a limit, close the connection that has been idle longest. Then return what `full` does."""
-        limits = self.limits
+        limits, own = self.limits, None if address is None else counted_address(address)
         if address and self.connections_by_address.count(address) >= limits.connections_per_address_max:
-            self._close_longest_idle(address, only_own=True)
-        elif self.statistics.connections_open >= limits.connections_max or self.full(None) is not None:
-            self._close_longest_idle(address, only_own=False)
+            self._close_longest_idle(
+                own, lambda slot: slot.counted == own and slot.subscriber is None and slot.state is self
+            )
+        elif self.full(None) is not None:
+            self._close_longest_idle(own, lambda slot: slot.subscriber is None)
+        elif self.statistics.connections_open >= limits.connections_max:
+            self._close_longest_idle(own, lambda slot: True)
         return self.full(address)
 
-    def _close_longest_idle(self, address: str | None, *, only_own: bool) -> None:
-        """Close a kept connection for a new one from `address`. With `only_own`, it has the same address."""
-        counted = None if address is None else counted_address(address)
+    def make_room_to_subscribe(self, client: str, total_max: int, per_address_max: int) -> None:
+        """At a limit of subscribers, close the one that has been without a feed longest."""
+        if self.subscribers_by_address.count(client) >= per_address_max:
+            own = counted_address(client)
+            self._close_longest_idle(
+                own, lambda slot: slot.subscriber is not None and counted_address(slot.subscriber) == own
+            )
+        elif self.statistics.connections_subscribed >= total_max:
+            self._close_longest_idle(None, lambda slot: slot.subscriber is not None)
+
+    def _close_longest_idle(self, own: str | None, is_counted: Callable[["ClientSlot"], bool]) -> None:
+        """Close a kept connection for a new one.
+
+        Args:
+            own: the `counted_address` of the new connection.
+            is_counted: whether a connection counts against the limit that is reached.
+        """
         now_s = trio.current_time()
         for slot, end in self.kept.items():
             is_spare = slot.repeats_requests or now_s - slot.kept_s >= IN_USE_S
-            if (slot.counted == counted or (is_spare and not only_own)) and end():
+            is_own = slot.counted == own and slot.subscriber is None
+            if (is_spare or is_own) and is_counted(slot) and end():
                 slot.close()
                 return
 
@@ -199,6 +223,17 @@ class ServerState:
             reply.headers["www-authenticate"] = 'Bearer realm="dayfly"'
         return reply
 
+    @contextmanager
+    def while_idle(self, scope: trio.CancelScope) -> Generator[None]:
+        """Cancel `scope` if the server stops during the block, or has begun to stop before it."""
+        if self.context.terminated.is_set():
+            scope.cancel()
+        self.idle.add(scope)
+        try:
+            yield
+        finally:
+            self.idle.discard(scope)
+
     def close_idle(self) -> None:
         for scope in self.idle:
             scope.cancel()
@@ -246,7 +281,6 @@ class ClientSlot:
 
     __slots__ = (
         "_own",
-        "_state",
         "counted",
         "expects_request",
         "holder",
@@ -254,11 +288,12 @@ class ClientSlot:
         "kept_s",
         "repeats_requests",
         "sender",
+        "state",
         "subscriber",
     )
 
     def __init__(self, state: ServerState, address: str, *, may_be_proxy: bool = True) -> None:
-        self._state = state
+        self.state = state
         self.sender = Sender(address, state.access.trusted_proxies, state.access.untrusted_names)
         self.holder = self._own = None if may_be_proxy and self.sender.is_trusted else address
         self.subscriber: str | None = None
@@ -270,7 +305,7 @@ class ClientSlot:
 
     async def open(self) -> bool:
         """Count the new connection until `close`. Return False if there is no place for it."""
-        state = self._state
+        state = self.state
         if state.make_room(self._own) is not None:
             # Each of those who wait has a file open, and they must leave some to the others.
             crowd = state.statistics.connections_subscribed + state.waiting_count
@@ -281,10 +316,10 @@ class ClientSlot:
 
     def keep(self, end: Callable[[], bool]) -> None:
         """Offer the place of this idle connection to new ones. For `end`, see `ServerState.kept`."""
-        if self.subscriber is None and not self.expects_request:
-            self._state.kept[self] = end
+        if not self.expects_request:
+            self.state.kept[self] = end
             self.kept_s = trio.current_time()
-            self._state.waiting.released(self._own or TOTAL)
+            self.state.waiting.released(self._own or TOTAL)
         self.expects_request = False
 
     def close(self) -> None:
@@ -292,15 +327,16 @@ class ClientSlot:
         if self.is_closed:
             return
         self.is_closed = True
-        self._state.kept.pop(self, None)
+        self.state.kept.pop(self, None)
         self._unsubscribe()
-        self._state.remove_connection(self.holder)
+        self.state.remove_connection(self.holder)
 
     def subscribe(self, client: str, total_max: int, per_address_max: int) -> None:
         """Become a subscriber, unless those that are, with or without a feed, have reached a limit."""
-        state = self._state
+        state = self.state
         if state.limits.requests_max is None or self.subscriber is not None:
             return
+        state.make_room_to_subscribe(client, total_max, per_address_max)
         counts = state.statistics
         if counts.connections_subscribed < total_max and state.subscribers_by_address.add(
             client, per_address_max
@@ -315,11 +351,11 @@ class ClientSlot:
 
     def awaiting(self, records: int) -> AbstractContextManager[None]:
         """Count records that wait for other nodes against the client. Entering raises Problem."""
-        return self._state.awaited.hold(self._client, records)
+        return self.state.awaited.hold(self._client, records)
 
     def note_refused_line(self, code: str, reason: str) -> None:
         """Log why a line of the client's batch was refused."""
-        self._state.access.note_refused_line(code, reason, self._client, trio.current_time())
+        self.state.access.note_refused_line(code, reason, self._client, trio.current_time())
 
     @property
     def _client(self) -> str:
@@ -327,21 +363,21 @@ class ClientSlot:
 
     async def resume(self) -> bool:
         """Take a place for the request that follows a feed. Return False if none comes free."""
-        await self._state.wait_for_place(self._own)
+        await self.state.wait_for_place(self._own)
         return self._resume_now()
 
     def _resume_now(self) -> bool:
-        if self._state.full(self._own) is not None:
+        if self.state.full(self._own) is not None:
             return False
         self._unsubscribe()
-        if self._own is not None and self._state.add_client(self._own):
+        if self._own is not None and self.state.add_client(self._own):
             self.holder = self._own
         return True
 
     def _unsubscribe(self) -> None:
         if self.subscriber is not None:
-            self._state.subscribers_by_address.remove(self.subscriber)
-            self._state.statistics.connections_subscribed -= 1
+            self.state.subscribers_by_address.remove(self.subscriber)
+            self.state.statistics.connections_subscribed -= 1
             self.subscriber = None
 
     def acquire(self, client: str) -> Problem | None:
@@ -351,17 +387,17 @@ class ClientSlot:
         if not self.sender.is_trusted:
             return None
         self.release()
-        if self._state.add_client(client):
+        if self.state.add_client(client):
             self.holder = client
             return None
-        most = self._state.limits.connections_per_address_max
+        most = self.state.limits.connections_per_address_max
         detail = f"{most} requests at once are the maximum for one address; try again soon"
         return Problem("too-many", detail, {"retry-after": "1"})
 
     def release(self) -> None:
         """End a request."""
         if self.sender.is_trusted and self.holder is not None:
-            self._state.remove_client(self.holder)
+            self.state.remove_client(self.holder)
             self.holder = None
 
 

@@ -25,7 +25,7 @@ from api import (
     serve,
     server_context,
 )
-from api.http.state import ServerState
+from api.http.state import KeptConnections, ServerState
 from api.trouble import trouble_of
 from cluster.address import format_address
 from cluster.system import error_text
@@ -50,12 +50,13 @@ class StartError(Exception):
 async def start_listeners(
     nursery: trio.Nursery, node: Node, started: trio.Event, stopping: trio.Event, control: Control
 ) -> trio.Event:
-    """Bind the ports. HTTP is served from `started` until `stopping`; the returned event marks its end.
+    """Bind the ports. HTTP is served from `started` until `stopping`; the returned event marks their end.
 
     Raises StartError if a port or the certificate cannot be used.
     """
     config = node.config
-    http_stopped = trio.Event()
+    http_stopped, redis_stopped = trio.Event(), trio.Event()
+    kept: KeptConnections = {}
     limits = fit_to_files(_limits(config))
     feeds = Feeds(node, FeedLimits.within(limits))
     statistics = ServerStatistics()
@@ -84,11 +85,14 @@ async def start_listeners(
         fast_routes=fast_routes(node),
         fast_topics=fast_topics(app),
         trouble=partial(trouble_of, node),
+        kept=kept,
     )
 
     async def run_http(task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED) -> None:
         try:
             await server(task_status=task_status)
+            if config.redis is not None:
+                await redis_stopped.wait()
         finally:
             http_stopped.set()
 
@@ -100,8 +104,8 @@ async def start_listeners(
         nursery.start_soon(_watch_expiry, node, config.http_cert.read_bytes(), stopping)
     statistics.upstream = _start_upstream(nursery, node, access, http_stopped, control)
     if config.redis is not None:
-        state = ServerState(limits, statistics, access, also_plain=config.http_plain)
-        await nursery.start(_run_redis, feeds, state, config.redis, stopping)
+        state = ServerState(limits, statistics, access, also_plain=config.http_plain, kept=kept)
+        await nursery.start(_run_redis, feeds, state, config.redis, stopping, redis_stopped)
     return http_stopped
 
 
@@ -143,22 +147,24 @@ async def _run_redis(
     state: ServerState,
     address: tuple[str, int],
     stopping: trio.Event,
+    stopped: trio.Event,
     task_status: trio.TaskStatus[None],
 ) -> None:
-    """Serve until `stopping`. Raises StartError if the port cannot be bound."""
+    """Serve until `stopping`, and set `stopped` at the end. Raises StartError if the port cannot be bound."""
     from api.apps.redis.server import serve_redis  # most nodes do not need it
 
     bind = format_address(*address)
     async with trio.open_nursery() as nursery:
         try:
-            port = await nursery.start(serve_redis, feeds, state, bind, _tls(feeds.node.config))
+            port = await nursery.start(
+                serve_redis, feeds, state, bind, _tls(feeds.node.config), stopping.wait
+            )
         except OSError as error:
             why = error_text(error)
             raise StartError(f"cannot listen on {bind}: {why}; choose another address with --redis") from None
         _log.info("clients of Redis can connect", address=format_address(address[0], port))
         task_status.started()
-        await stopping.wait()
-        nursery.cancel_scope.cancel()
+    stopped.set()
 
 
 def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> Access:

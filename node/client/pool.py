@@ -15,7 +15,7 @@ from node.client.request import NodeAddress
 # 64 connections from one address.
 CONNECTIONS_MAX = 16
 
-# A node closes an idle connection after 15 s.
+# Nodes before 0.9.0 close an idle connection after 15 s.
 IDLE_S_MAX = 10.0
 
 

@@ -35,9 +35,13 @@ class TlsStream:
     async def send_all(self, data: bytes) -> None:
         if not self._is_connected:
             raise trio.BrokenResourceError("the server closed the connection during the handshake")
+        await self.transport.send_all(self.seal(data))
+
+    def seal(self, data: bytes) -> bytes:
+        """Return the bytes that the caller must write to the socket to send `data`."""
         if data:
             self._tls.write(data)
-        await self.transport.send_all(self._outgoing.read())
+        return self._outgoing.read()
 
     async def receive_some(self) -> bytes:
         data = b""

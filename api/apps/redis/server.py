@@ -3,6 +3,7 @@
 import math
 import socket
 import ssl
+from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from typing import Final
 
@@ -18,7 +19,7 @@ from api.feeds.hub import Feeds, Reader
 from api.feeds.outgoing import SMALL_BYTES_MAX
 from api.http.connection import RECEIVE_BYTES_MAX, WRITE_BYTES
 from api.http.exchange import log_failure
-from api.http.server import accept_clients, listen_for_clients
+from api.http.server import listen_for_clients, serve_until
 from api.http.state import CURRENT_SLOT, ClientSlot, ServerState
 from api.http.tls import begins_with_tls
 from api.publish import SLICE_LINES
@@ -33,9 +34,18 @@ _GONE = (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError, 
 
 
 async def serve_redis(
-    feeds: Feeds, state: ServerState, bind: str, tls: ssl.SSLContext | None, task_status: trio.TaskStatus[int]
+    feeds: Feeds,
+    state: ServerState,
+    bind: str,
+    tls: ssl.SSLContext | None,
+    shutdown: Callable[[], Awaitable[None]] = trio.sleep_forever,
+    *,
+    task_status: trio.TaskStatus[int],
 ) -> None:
-    """Serve until cancelled, and report the port through `task_status`. Raises OSError if binding fails."""
+    """Serve until `shutdown` returns, and the commands that have begun are answered.
+
+    Reports the port through `task_status`. Raises OSError if binding fails.
+    """
     subscribers = SubscriberCounts()
 
     async def accept(stream: trio.SocketStream) -> None:
@@ -49,7 +59,7 @@ async def serve_redis(
                     secure = await _secured(stream, tls, state, may_idle=session.has_access)
                     is_here = is_own_machine(address) or address == unmapped(stream.socket.getsockname()[0])
                     CAME_PLAIN.set(not (secure or is_here))
-                    await _Connection(secure or stream, session, state).run()
+                    await _Connection(stream, secure or stream, session, state).run()
                 finally:
                     slot.close()
         except* _GONE:
@@ -64,8 +74,7 @@ async def serve_redis(
         tune(listener, socket.IPPROTO_TCP, "TCP_KEEPIDLE", 60)
         tune(listener, socket.IPPROTO_TCP, "TCP_KEEPALIVE", 60)  # its name on macOS
         task_status.started(listener.getsockname()[1])
-        async with trio.open_nursery() as connections:
-            await accept_clients(listener, accept, connections)
+        await serve_until(shutdown, listener, accept, state)
 
 
 async def _secured(
@@ -74,14 +83,17 @@ async def _secured(
     """Return None for a client without TLS."""
     if tls is None:
         return None
-    with trio.fail_after(math.inf if may_idle else LOGIN_S):
+    with trio.fail_after(math.inf if may_idle else LOGIN_S) as scope, state.while_idle(scope):
         if state.also_plain and not await begins_with_tls(stream):
             return None
     return trio.SSLStream(stream, tls, server_side=True, https_compatible=True)
 
 
 class _Connection:
-    def __init__(self, stream: trio.abc.Stream, session: RedisSession, state: ServerState) -> None:
+    def __init__(
+        self, transport: trio.SocketStream, stream: trio.abc.Stream, session: RedisSession, state: ServerState
+    ) -> None:
+        self._transport = transport
         self._stream = stream
         self._session = session
         self._state = state
@@ -102,6 +114,8 @@ class _Connection:
                     except (RespError, Problem) as refusal:
                         await self._refuse(str(refusal))
                     nursery.cancel_scope.cancel()
+                if self._state.context.terminated.is_set():
+                    await self._hang_up()
         except* StoreUnreadable as failed:
             await self._refuse(str(unreadable(failed)))
         finally:
@@ -122,10 +136,11 @@ class _Connection:
             del commands  # a retracted text must not stay in memory
 
     async def _receive(self) -> list[Words]:
-        """Return the next commands, or `[]` at EOF."""
+        """Return the next commands. Return `[]` at EOF, at a time limit, and when the server stops."""
         commands: list[Words] = []
-        with trio.fail_at(math.inf if self._session.has_access else self._login_s) as scope:
-            while True:
+        deadline = math.inf if self._session.has_access else self._login_s
+        with trio.move_on_at(deadline) as scope, self._state.while_idle(scope):
+            while not self._state.context.terminated.is_set():
                 if commands := self._parsed():
                     break
                 held = self._session.held_bytes(self._commands.held_bytes)
@@ -170,18 +185,21 @@ class _Connection:
             reader.release()
 
     async def _refuse(self, why: str) -> None:
-        """Send a final error, then drain the input for up to a second.
-
-        Closing with unread input would reset the connection, and the client might never see the error.
-        """
+        """Send a final error."""
         async with self._send_lock:
             await self._write(error(why))
             await self._flush()
-            if isinstance(self._stream, trio.SocketStream):
-                await self._stream.send_eof()
-            with trio.move_on_after(1), suppress(*_GONE):
-                while await self._stream.receive_some(RECEIVE_BYTES_MAX):
-                    pass
+            await self._hang_up()
+
+    async def _hang_up(self) -> None:
+        """Half-close the connection, then drain the input for up to a second.
+
+        Closing with unread input would reset the connection, and the client might never see the last replies.
+        """
+        with trio.move_on_after(1), suppress(*_GONE):
+            await self._transport.send_eof()
+            while await self._transport.receive_some(RECEIVE_BYTES_MAX):
+                pass
 
     async def _write(self, data: bytes) -> None:
         self._output += data

@@ -2,7 +2,9 @@
 
 import pytest
 
+from api.feeds.hub import FeedLimits
 from api.http.limits import HttpLimits
+from tests.api.live import live
 from tests.api.rawhttp import GET, running
 from tests.api.small_apps import PlainApp
 
@@ -54,3 +56,37 @@ async def test_a_waiting_connection_gets_the_place_of_one_that_becomes_idle(monk
         waiting = await server.client()
         await waiting.say(GET)
         assert (await busy.ask(GET[5:])).status == (await waiting.answer()).status == 200
+
+
+async def after_long_poll(it, source=None):
+    """Return a connection that is idle in the place of a subscriber."""
+    client = await it.server.client(source)
+    answer = await client.ask(GET.replace(b" / ", b" /v1/records?since=now&wait=10ms "))
+    assert answer.status == 200
+    return client
+
+
+@pytest.mark.parametrize(
+    ("connections_max", "feed_limits"),
+    [(2, {}), (99, {"feeds_max": 2}), (99, {"feeds_per_address_max": 2, "spares_loopback": False})],
+)
+async def test_an_idle_subscriber_yields_to_a_new_one(monkeypatch, connections_max, feed_limits):
+    monkeypatch.setattr("api.http.state.IN_USE_S", 0)
+    async with live(HttpLimits(connections_max, requests_max=9), FeedLimits(**feed_limits)) as it:
+        longest, _, _ = [await after_long_poll(it) for _ in range(3)]
+        counts = it.server.statistics
+        assert (counts.connections_open, counts.connections_subscribed) == (2, 2)
+        assert await longest.rest() == b""
+
+
+@pytest.mark.parametrize(
+    "limits", [{"requests_max": 1}, {"requests_max": 9, "connections_per_address_max": 1}]
+)
+async def test_an_idle_subscriber_stays_if_its_place_would_not_help(monkeypatch, limits):
+    monkeypatch.setattr("api.http.state.IN_USE_S", 0)
+    health = GET.replace(b" / ", b" /healthz ")
+    async with live(HttpLimits(**limits)) as it:
+        subscriber, idle = await after_long_poll(it), await it.server.client()
+        await idle.ask(health)
+        assert (await (await it.server.client()).ask(health)).status == 200
+        assert (await idle.rest(), (await subscriber.ask(health)).status) == (b"", 200)

@@ -302,3 +302,30 @@ def test_a_node_that_catches_up_sends_no_old_messages() -> None:
             listener.says(array(["subscribe", "news", 1]))
             new.wait_ready().post("new", "news/2")
             listener.says(array(["message", "news", "new"]))
+
+
+def test_a_clean_stop_answers_what_it_has_stored(tmp_path: Path) -> None:
+    with cluster("--redis", str(free_port()), "--data-dir", str(tmp_path)) as c, ExitStack() as stack:
+        node = c.add(multicast=False).wait_ready()
+        idle, *lines = [stack.enter_context(wire(node)) for _ in range(9)]
+        idle.says(b"+PONG\r\n", "PING")
+        for each in lines:  # Together these are more than the node stores before it notices the signal.
+            each.line.sendall(array(["PUBLISH", "a", "b"]) * 2000)
+        lines[0].says(b":0\r\n")
+        node.signal(signal.SIGTERM)
+        answered = 1
+        for each in (idle, *lines):
+            with each.line, each.line.makefile("rb") as replies:
+                answered += replies.read().count(b":0\r\n")
+        assert node.process.wait() == 0
+        assert node.start().wait_ready().records == answered
+
+
+def test_an_idle_connection_of_http_yields_to_a_client_of_redis() -> None:
+    with cluster("--redis", str(free_port()), "--connections-max", "16") as c, ExitStack() as stack:
+        node = c.add(multicast=False).wait_ready()
+        for _ in range(16):
+            idle = stack.enter_context(node.connect())
+            idle.sendall(b"GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+            assert idle.recv(4096).startswith(b"HTTP/1.1 200")
+        stack.enter_context(wire(node)).says(b"+PONG\r\n", "PING")
