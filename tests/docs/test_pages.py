@@ -149,6 +149,10 @@ def test_records(open_nas):
         assert page.run("jq -r") == "the door is open\n"
         with open_nas.in_background(page.take("--prefix alerts/")) as watch:
             watch.wait_for("the door is open")
+        with open_nas.in_background(page.take("--prefix alerts/ --prefix deploys/")) as watch:
+            watch.wait_for("the door is open")
+            watch.wait_for("version 1042 is live")
+        assert json.loads(page.run("head -1"))["id"] == "deploys/1042"
         log = open_nas.home / "deploys.log"
         with open_nas.in_background(page.take("deploys.log")):
             wait_until(
@@ -191,6 +195,7 @@ def test_client(nas):
         assert page.run("reach.ok") == "1 of 1\n"
         assert page.run("post_many") == "500\n"
         assert page.run("client.watch") == "the door is closed\n"
+        assert page.run("names=") == "night\n"
         worker = page.left[0]
         assert page.run("WatchState") == ""
         with chdir(nas.home):

@@ -21,6 +21,10 @@ def test_the_page(tmp_path):
 
         assert "\n22{" in page.run("dayfly get home/temp")
 
+        with nas.in_background(page.take("--name").replace("watch", "watch --since all")) as watch:
+            client.set("home/temp", "23")
+            watch.wait_for("it is now 23 degrees")
+
         script = page.take("df --output")
         nas.add_program("df", 'echo "Use%"; echo " $USED%"')
         (nas.home / "disk.sh").write_text(script.replace("12m", "10s"))
