@@ -90,3 +90,19 @@ child.stdout.close()
 sys.exit(child.wait())
 """
     assert wine.python("-c", script).stderr == b""
+
+
+def test_a_watch_ends_when_its_reader_leaves(wine, node):
+    node.post("awaited", "head/1")
+    script = f"""
+import subprocess, sys
+command = [sys.executable, "-m", "node", "watch", "--node", "{node.url}", "--since=all", "--prefix=head/"]
+child = subprocess.Popen(command, stdout=subprocess.PIPE)
+try:
+    assert b"awaited" in child.stdout.readline()
+    child.stdout.close()
+    sys.exit(child.wait(60))
+finally:
+    child.kill()
+"""
+    assert wine.python("-c", script).stderr == b""
