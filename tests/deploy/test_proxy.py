@@ -34,7 +34,7 @@ from tests.programs import wait_for_port
 pytestmark = pytest.mark.heavy
 
 PAGE = (ROOT / "docs/deploy/proxy.md").read_text()
-SITE, _, STREAM, LISTEN = re.findall(r"```nginx\n(.*?)```", PAGE, re.DOTALL)
+SITE, BIND, _, STREAM, LISTEN = re.findall(r"```nginx\n(.*?)```", PAGE, re.DOTALL)
 (CADDYFILE,) = re.findall(r"```caddyfile\n(.*?)```", PAGE, re.DOTALL)
 SERVER, HOME = re.findall(r"^dayfly up (.*)", PAGE, re.MULTILINE)
 NGINX = "/usr/sbin/nginx"
@@ -156,10 +156,10 @@ def proxy(
 
 
 @contextmanager
-def running(kind: str, folder: Path, *options: str, site: str = SITE) -> Iterator[Site]:
+def running(kind: str, folder: Path, *options: str, site: str = SITE, server: str = SERVER) -> Iterator[Site]:
     port, node_port, peer_port = free_port(), free_port(), free_port()
     with cluster() as nodes, proxy(kind, folder, port, node_port, peer_port, site) as here:
-        flags = [*shlex.split(here(SERVER)), "--peer", f"127.0.0.1:{peer_port}", *options]
+        flags = [*shlex.split(here(server)), "--peer", f"127.0.0.1:{peer_port}", *options]
         node = NodeProcess([*flags, "--cluster", nodes.name, "--multicast", "off"], node_port).start()
         nodes.nodes.append(node)
         made = Site(nodes, node.wait_ready(), folder, port, peer_port)
@@ -268,6 +268,27 @@ def test_a_proxy_that_adds_no_header_is_not_local(tmp_path) -> None:
     with running("nginx", tmp_path, site=re.sub(r".*proxy_set_header.*", "", SITE)) as site:
         for headers in ({}, {"x_forwarded_for": "127.0.0.2"}):
             assert site.ask(5, "DELETE", "/v1/records/door", **headers)[0] == 403
+
+
+def test_nginx_with_an_address_of_its_own_leaves_local_programs_local(tmp_path) -> None:
+    trusted = re.search(r"restart the node with `(.*?)`", PAGE)[1]
+    server = SERVER.replace("--trusted-proxy 127.0.0.1", trusted)
+    plain_port, token = free_port(), {"authorization": "Bearer pen"}
+    block = re.sub(r" +proxy_pass .*\n", lambda line: line[0] + BIND, SITE)
+    block = block.replace("server_name", f"listen 127.0.0.1:{plain_port}; server_name")
+    with running("nginx", tmp_path, "--write-token", "pen", site=block, server=server) as site:
+
+        def doctor_warns() -> bool:
+            done = dayfly("doctor", "--http", site.node.url, "--token", "pen", DAYFLY_MULTICAST="off")
+            return "come unencrypted" in " ".join(done.out.split())
+
+        assert site.node.ask("POST", "/v1/records", "local", **token).status == 201
+        assert site.ask(5, "POST", "/v1/records", "encrypted", **token)[0] == 201
+        assert not doctor_warns()
+        with closing(http.client.HTTPConnection("localhost", plain_port, 30, ("127.0.1.5", 0))) as plain:
+            plain.request("POST", "/v1/records", "in the clear", token)
+            assert plain.getresponse().status == 201
+        assert doctor_warns()
 
 
 def subscribe(site: Site, stack: ExitStack, client: int) -> int:
