@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from dayfly.cli.folders.group_sync import GroupSync
 from dayfly.cli.folders.inbox_rules import Version, is_later, numbered
 from dayfly.cli.folders.inbox_state import Begun, InboxState, Saved
 from dayfly.cli.folders.saving import (
@@ -156,6 +157,15 @@ class InboxFolder:
                 downloads.append(Download(version, wanted, begun))
         return downloads
 
+    def group_sync(self, downloads: Sequence[Download]) -> GroupSync:
+        """Prepare the sync for `place`. Call this before the first `download`, and close the result."""
+        new_files = list[Path]()
+        for _, _, begun in downloads:
+            stage = self.root / begun.stage
+            if not os.path.lexists(stage) and not os.path.lexists(part_path(stage, begun.sha256)):
+                new_files.append(stage)
+        return GroupSync(self.root, new_files)
+
     def download(self, client: Client, download: Download, file: FileView, data: bytes | None = None) -> None:
         """Download a file to its hidden name. After NodeRefused or NodeUnreachable, it can be resumed."""
         self._check()
@@ -167,13 +177,16 @@ class InboxFolder:
                 _check_room(stage, version)
             save_under(client, file, self.root, begun.stage, force=True, sync=False, data=data)
 
-    def place(self, downloads: Sequence[Download]) -> dict[Version, Placed | Exception]:
+    def place(self, downloads: Sequence[Download], group: GroupSync) -> dict[Version, Placed | Exception]:
         """Give finished downloads their paths. Bytes are durable first, then paths, then the state."""
         results = dict[Version, Placed | Exception]()
         ready = list[tuple[Download, Saved | None, tuple[int, ...] | None]]()
+        synced = group.sync(group.new_files & {self.root / each.begun.stage for each in downloads})
         for download in downloads:
             try:
-                _flush(path_under(self.root, download.begun.stage))
+                stage = path_under(self.root, download.begun.stage)
+                if stage not in synced:
+                    _flush(stage)
                 with self._lock:
                     old = self._state.saved(download.version.name)
                 # Hashing can take long, so it is done without the lock, and the file is looked at once more.
@@ -187,9 +200,10 @@ class InboxFolder:
                 except (OSError, sqlite3.Error) as error:
                     results[download.version] = error
             placed = [each.saved for each in results.values() if isinstance(each, Placed)]
-            for folder in {saved.path.rpartition("/")[0] for saved in placed}:
+            folders = {(self.root / saved.path).parent for saved in placed}
+            for folder in folders - group.sync(folders):
                 with suppress(OSError):  # not every file system can
-                    system.sync_directory(self.root / folder)
+                    system.sync_directory(folder)
             with self._state.transaction():
                 for saved in placed:
                     self._state.save(saved)

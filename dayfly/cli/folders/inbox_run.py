@@ -309,32 +309,40 @@ class InboxRun:
         whole = list[Download]()
         small = read_small(self._transfer(), map(Version.view, needed))
         untried: _Result = pool
-        for download in self._folder.begin(needed):
-            version = download.version
-            tries = group[version].tries
-            try:
-                if version.id in small:
-                    self._folder.download(self._client, download, version.view(), small.pop(version.id))
-                    whole.append(download)
-                    continue
-                file = self._availability(version.id)
-                other = _other_pool(version, file, pool, tries)
-                if other:
-                    results[version] = other
-                else:
-                    self._folder.download(self._client, download, replace(version.view(), nodes=file.nodes))
-                    whole.append(download)
-            except NodeUnreachable as error:  # each of the others could wait as long for a node that hangs
-                results[version] = error
-                untried = pool if self._link == Link("") else error
-                break
-            except _FAILURES as error:
-                results[version] = error
-        for version, placed in self._folder.place(whole).items():
+        downloads = self._folder.begin(needed)
+        with closing(self._folder.group_sync(downloads)) as sync:
+            for download in downloads:
+                version = download.version
+                try:
+                    other = self._download(download, small.pop(version.id, None), pool, group[version].tries)
+                    if other:
+                        results[version] = other
+                    else:
+                        whole.append(download)
+                except NodeUnreachable as error:  # each of the others could wait as long for a hung node
+                    results[version] = error
+                    untried = pool if self._link == Link("") else error
+                    break
+                except _FAILURES as error:
+                    results[version] = error
+            outcomes = self._folder.place(whole, sync)
+        for version, placed in outcomes.items():
             results[version] = placed if isinstance(placed, Exception) else None
             if isinstance(placed, Placed):
                 self._events.put(placed)
         results |= {version: untried for version in needed if version not in results}
+
+    def _download(self, download: Download, data: bytes | None, pool: Pool, tries: int) -> Pool | None:
+        """Download a file, or return the other pool into which it belongs. `data` is from `read_small`."""
+        version = download.version
+        if data is not None:
+            self._folder.download(self._client, download, version.view(), data)
+            return None
+        file = self._availability(version.id)
+        other = _other_pool(version, file, pool, tries)
+        if not other:
+            self._folder.download(self._client, download, replace(version.view(), nodes=file.nodes))
+        return other
 
     def _transfer(self) -> FileTransfer:
         return FileTransfer(self._client.addresses, RESPONSE_TIMEOUT_S, None, self._client.transport)

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from dayfly.cli.folders import inbox_folder
+from dayfly.cli.folders.group_sync import GroupSync
 from dayfly.cli.folders.inbox_folder import InboxFolder
 from dayfly.cli.folders.inbox_rules import Version, numbered
 from dayfly.cli.folders.inbox_state import InboxState
@@ -22,6 +23,7 @@ from tests.processes import cluster
 
 SAMPLE = Path(__file__).parents[2] / "releases/data/inbox-v1.sql"
 DAY_MS = 86_400_000
+GROUP = [f"file{number}" for number in range(20)]
 
 
 def version(name, data, time_ms=1, wanted=None):
@@ -34,7 +36,7 @@ def version(name, data, time_ms=1, wanted=None):
 def save(folder, version, data):
     (download,) = folder.begin([version])
     folder.download(None, download, data)
-    return folder.place([download])[version]
+    return folder.place([download], GroupSync(folder.root, ()))[version]
 
 
 class CrashError(Exception):
@@ -87,12 +89,86 @@ def test_a_crash_within_a_group_leaves_each_file_saved_or_needed(start, monkeypa
         folder.download(None, download, b"1")
     monkeypatch.setattr("storage.system.replace", crash_at_b)
     with pytest.raises(CrashError):
-        folder.place(downloads)
+        folder.place(downloads, GroupSync(folder.root, ()))
     (folder.root / "a").unlink()
     folder = start()
     assert [folder.needs(each) for each in versions] == [False, True, True]
     folder.discard_all_but(())
     assert os.listdir(folder.root) == []
+
+
+@pytest.fixture
+def steps(monkeypatch):
+    """Lists the syncs and renames in their order, on a disk that allows `syncfs`."""
+    steps = []
+
+    def rename(source, target):
+        steps.append("rename")
+        os.replace(source, target)
+
+    monkeypatch.setattr("storage.system.can_syncfs", lambda _: True)
+    monkeypatch.setattr("storage.system.syncfs", lambda _: steps.append("syncfs"))
+    monkeypatch.setattr("storage.system.flush", lambda _: steps.append("file"))
+    monkeypatch.setattr("storage.system.sync_directory", lambda _: steps.append("folder"))
+    monkeypatch.setattr("storage.system.replace", rename)
+    return steps
+
+
+def save_group(folder, names, resumed=()):
+    """Save the files as one group. Those in `resumed` were written before the group began."""
+    downloads = folder.begin([version(name, b"1") for name in names])
+    for download in downloads:
+        if download.version.name in resumed:
+            folder.download(None, download, b"1")
+    with closing(folder.group_sync(downloads)) as group:
+        for download in downloads:
+            (folder.root / download.wanted).parent.mkdir(exist_ok=True)
+            folder.download(None, download, b"1")
+        return {each.name: result for each, result in folder.place(downloads, group).items()}
+
+
+@pytest.mark.parametrize(
+    ("names", "resumed", "before", "after"),
+    [
+        (GROUP, [], ["syncfs"], ["folder"]),
+        ([f"{name}/a" for name in GROUP], [], ["syncfs"], ["syncfs"]),
+        (GROUP, GROUP[:2], ["syncfs", "file", "file"], ["folder"]),
+        (GROUP[:3], [], ["file"] * 3, ["folder"]),
+    ],
+    ids=["one folder", "many folders", "earlier downloads", "few files"],
+)
+def test_a_group_is_synced_together_before_any_file_has_its_name(start, steps, names, resumed, before, after):
+    save_group(start(), names, resumed)
+    assert steps == [*before, *["rename"] * len(names), *after]
+
+
+def test_after_a_failed_sync_of_the_group_only_files_that_are_synced_get_their_names(
+    start, steps, monkeypatch
+):
+    def fail(_):
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    def fail_first(fd):
+        steps.append("file")
+        if len(steps) == 1:
+            fail(fd)
+
+    monkeypatch.setattr("storage.system.syncfs", fail)
+    monkeypatch.setattr("storage.system.flush", fail_first)
+    folder = start()
+    assert save_group(folder, GROUP)[GROUP[0]].errno == errno.EIO
+    assert steps == [*["file"] * len(GROUP), *["rename"] * (len(GROUP) - 1), "folder"]
+    assert [name for name in GROUP if not (folder.root / name).exists()] == GROUP[:1]
+    assert folder.needs(version(GROUP[0], b"1"))
+
+
+@pytest.mark.heavy
+def test_a_file_on_another_disk_gets_a_sync_of_its_own(start, steps):
+    folder = start()
+    (disk := folder.root / "disk").mkdir()
+    with mounted(disk, "size=1m"):
+        save_group(folder, [*GROUP, "disk/a"])
+    assert steps == ["syncfs", "file", *["rename"] * (len(GROUP) + 1), "syncfs", "folder"]
 
 
 @pytest.mark.parametrize("data", [b"1", b"2"])
