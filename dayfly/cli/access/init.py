@@ -58,6 +58,7 @@ def init(force: bool, certificate: bool, hosts: tuple[str, ...], **given: str | 
     the node is reachable on the local network, keeps its records on disk, and refuses clients without a
     token. Add other machines with `dayfly invite`.
     """
+    from dayfly.running.local import running_nodes
     from node.settings.setup import SetupError, write_setup
 
     settings = checked_flags(given)
@@ -72,7 +73,9 @@ def init(force: bool, certificate: bool, hosts: tuple[str, ...], **given: str | 
         setup = write_setup([key], settings, force=force, hosts=names)
     except SetupError as error:
         end(str(error), EXIT_REFUSED)
-    report(setup, "This machine is set up. Only clients with a token can read and post.")
+    is_closed = all(node.private for node in running_nodes())
+    promise = " Only clients with a token can read and post." if is_closed else ""
+    report(setup, f"This machine is set up.{promise}")
 
 
 def _checked_host(text: str) -> str:
@@ -116,6 +119,22 @@ def _watched(setup: "Setup") -> list[str]:
     return [lines[0], *(" " * 13 + line for line in lines[1:])]
 
 
+def _still_running(setup: "Setup") -> list[str]:
+    """Warn of the nodes that were started before the set-up, and so do not use it."""
+    from dayfly.running.local import running_nodes
+
+    lines = list[str]()
+    for node in running_nodes():
+        lines += [f"Running:     {node}"]
+        if not node.guarded:
+            lines += [" " * 13 + "It is still open: whoever reaches it can read and post."]
+        elif not node.private:
+            lines += [" " * 13 + "It is not private, so it may still be open."]
+    if lines or setup.earlier is not None:  # The node of another user, such as a service, is not listed.
+        lines += ["A node that runs keeps its earlier settings until you restart it."]
+    return lines
+
+
 def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
     """Say what was written and what to type next. `more` follows the paths."""
     from node.settings.setup import shared_hosts
@@ -135,8 +154,8 @@ def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
     ]
     if setup.earlier is not None:
         lines += [f"Earlier:     {setup.earlier}", "The earlier keys and data stay where that file says."]
-        lines += ["A node that runs keeps its earlier settings until you restart it."]
     lines += [
+        *_still_running(setup),
         "",
         "dayfly up                 start the node",
         "dayfly invite             then add another machine",

@@ -21,7 +21,7 @@ from node.settings.folders import config_folder, data_folder
 from node.settings.sources import file_beside_setup
 from tests.dayfly.cli.init_home import files, home, run, settings  # noqa: F401 - a fixture
 from tests.dayfly.commands import ENVIRONMENT
-from tests.processes import ROOT
+from tests.processes import ROOT, cluster
 
 # ruff: noqa: F811
 
@@ -57,6 +57,20 @@ def test_only_force_replaces_a_set_up_and_it_destroys_nothing(home):
     assert run("init", "--force")[0] == 0
     assert all(settings()[key] != first[key] for key in ("key_file", "data_dir", "http_key"))
     assert set(before.values()) < set(files(home).values())
+
+
+def test_init_says_that_a_node_which_runs_is_still_open(home):
+    with cluster() as nodes:
+        node = nodes.add(multicast=False).wait_ready()
+        output = run("init")[1]
+        node.post("without a token", "a")
+        assert f"(pid {node.pid}, {node.url})" in output
+    assert "It is still open" in output
+    assert "keeps its earlier settings until you restart it" in output
+    assert "Only clients with a token" not in output
+    output = run("init", "--force")[1]
+    assert "Only clients with a token" in output
+    assert "Running:" not in output
 
 
 @pytest.mark.parametrize(
