@@ -49,9 +49,9 @@ _GO_SEPARATORS = ((b"\xe2\x80\xa8", rb"\u2028"), (b"\xe2\x80\xa9", rb"\u2029"))
 class OriginalRecord(msgspec.Struct, frozen=True, gc=False):
     """A record: an id of your choice, a text, and the text's MD5 in hex. All fields are required."""
 
-    id: Annotated[str, msgspec.Meta(examples=["greeting"])] = ""
-    raw: Annotated[str, msgspec.Meta(examples=["hi"])] = ""
-    signature: Annotated[str, msgspec.Meta(examples=["49f68a5c8493ec2c0bf489821c21fc3b"])] = ""
+    id: Annotated[str, msgspec.Meta(examples=["greeting"])]
+    raw: Annotated[str, msgspec.Meta(examples=["hi"])]
+    signature: Annotated[str, msgspec.Meta(examples=["49f68a5c8493ec2c0bf489821c21fc3b"])]
 
 
 class OriginalListing(msgspec.Struct, frozen=True):
@@ -61,7 +61,14 @@ class OriginalListing(msgspec.Struct, frozen=True):
 
 
 class _ExactRecord(OriginalRecord, frozen=True, forbid_unknown_fields=True):
-    """Fails on any other field, so that `parse_placed` can look at it."""
+    """Fails on any other field, so that `parse_placed` can look at it.
+
+    A missing field is read as empty, so that admission refuses it as the legacy server does.
+    """
+
+    id: str = ""
+    raw: str = ""
+    signature: str = ""
 
 
 _DECODER = msgspec.json.Decoder(_ExactRecord)

@@ -15,6 +15,24 @@ _HEAD: Final = (
 # Not `pattern`: a regular expression tells people less than the text beside it.
 _BOUNDS: Final = ("minimum", "maximum", "minLength", "maxLength")
 
+# The subjects of the index. A route belongs to the first whose pattern matches the start of its path, except
+# that ntfy's routes are known by their tag.
+_NTFY: Final = "ntfy's API"
+_SUBJECTS: Final = {
+    "Records and feeds": r"/postNewData|/listAllRecentData|/websocket|/v1/(records|topics|stream|ws)",
+    "Values, checks and destinations": r"/v1/(series|plots|checks|ping|pauses|notify|status|warnings)",
+    "Files": r"/broadcast|/upload$|/v1/(files|file-batches|blobs|uploads|folders)",
+    "Videos": r"/upload/|/videos|/play|/testpage|/static/vendor|/v1/(videos|jobs)",
+    _NTFY: r"/v1/phone",
+    "Logins and administration": r"/v1/(session|admin)",
+    "The node and its peers": r"/",
+}
+
+_METHODS: Final = ("GET", "POST", "PUT", "PATCH", "DELETE")
+
+# A path, a method, and the operation as the document has it.
+_Route = tuple[str, str, JsonObject]
+
 
 def make_page(document: JsonObject) -> str:
     info = document["info"]
@@ -24,25 +42,54 @@ def make_page(document: JsonObject) -> str:
         for method, shown in methods.items()
         if "x-same-as" not in shown
     ]
-    index = "".join(
-        f'<li><a href="#{shown["operationId"]}"><b>{method.upper()}</b> {escape(path)}</a> '
-        f"{_inline(shown['summary'])}</li>"
-        for path, method, shown in operations
-    )
+    subjects = {subject: list[_Route]() for subject in _SUBJECTS}
+    for path, method, shown in operations:
+        subjects[_subject(path, shown)].append((path, method, shown))
     special = {code for *_, shown in operations for code in shown["x-own"]["problems"]}
     return "".join(
         [
             _HEAD,
             f"<header><h1>Dayfly {escape(info['version'])}: HTTP API</h1>{_text(info['description'])}",
             '<p>For programs, the same text is in <a href="/openapi.json">openapi.json</a>.</p></header>',
-            f'<nav aria-label="Routes"><ul>{index}</ul></nav><main>',
-            *(_operation(*each) for each in operations),
+            f'<nav aria-label="Routes">{_index(subjects)}</nav><main>',
+            *(_operation(*route) for routes in subjects.values() for route in routes),
             _errors(document["x-problems"], special),
-            "<h2>Types</h2>",
+            '<h2 id="types">Types</h2>',
             *(_type(name, schema) for name, schema in document["components"]["schemas"].items()),
             "</main></body></html>\n",
         ]
     )
+
+
+def _subject(path: str, shown: JsonObject) -> str:
+    if "ntfy" in shown["tags"]:
+        return _NTFY
+    return next(subject for subject, pattern in _SUBJECTS.items() if re.match(pattern, path))
+
+
+def _index(subjects: dict[str, list[_Route]]) -> str:
+    """Return a line of links to the subjects, and then each subject with its routes."""
+    links = list[str]()
+    parts = list[str]()
+    for subject, routes in subjects.items():
+        anchor = "subject-" + re.sub(r"\W+", "-", subject.lower())
+        links.append(f'<a href="#{anchor}">{escape(subject)}</a>')
+        parts.append(f'<h2 id="{anchor}">{escape(subject)}</h2><ul>{_rows(routes)}</ul>')
+    links += ['<a href="#errors">Errors</a>', '<a href="#types">Types</a>']
+    return f"<p>{' '.join(links)}</p>{''.join(parts)}"
+
+
+def _rows(routes: list[_Route]) -> str:
+    """Return the rows of the index. Methods of one path that do the same share a row."""
+    alike = dict[tuple[str, str], dict[str, str]]()
+    for path, method, shown in routes:
+        alike.setdefault((path, shown["summary"]), {})[method.upper()] = shown["operationId"]
+    rows = list[str]()
+    for (path, summary), ids in alike.items():
+        methods = sorted(ids, key=_METHODS.index)
+        link = f'<a href="#{ids[methods[0]]}"><b>{", ".join(methods)}</b> <span>{escape(path)}</span></a>'
+        rows.append(f"<li>{link} <span>{_inline(summary)}</span></li>")
+    return "".join(rows)
 
 
 def _operation(path: str, method: str, shown: JsonObject) -> str:

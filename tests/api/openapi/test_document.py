@@ -277,6 +277,24 @@ def test_the_page_begins_with_what_people_use_first(node: NodeProcess) -> None:
     assert text.count(TITLE_BY_CODE["head-too-large"]) == 1
 
 
+def test_the_index_has_subjects_and_one_row_for_methods_that_do_the_same(node: NodeProcess) -> None:
+    index = node.ask("GET", "/docs").body.decode().partition("</nav>")[0]
+    rows = {
+        html.unescape(subject): re.findall(r"<b>(.*?)</b> <span>(.*?)</span>", items)
+        for subject, items in re.findall(r"<h2 .*?>(.*?)</h2><ul>(.*?)</ul>", index)
+    }
+    assert ("GET, POST", "/listAllRecentData") in rows["Records and feeds"]
+    assert ("GET, POST, PUT, PATCH, DELETE", "/v1/ping/{name}") in rows["Values, checks and destinations"]
+    assert ("POST, PUT", "/") in rows["ntfy's API"]
+    # The last subject takes whatever fits no other, so a new route that lands there needs a look.
+    others = {path for _, path in rows["The node and its peers"] if path.startswith("/v1")}
+    assert others == {"/v1/node", "/v1/peers", "/v1/peers/{name}"}
+
+
+def test_the_two_original_routes_mark_their_fields_as_required(document: dict[str, Any]) -> None:
+    assert document["components"]["schemas"]["OriginalRecord"]["required"] == ["id", "raw", "signature"]
+
+
 @pytest.mark.skipif(shutil.which("curl") is None, reason="the examples use curl")
 def test_the_examples_on_the_page_work_as_printed(node: NodeProcess) -> None:
     """The examples use the URL at which the reader opened the page, and each gets an answer."""
