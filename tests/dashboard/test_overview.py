@@ -8,6 +8,7 @@ import pytest
 from playwright.sync_api import expect
 
 from cluster.keys.cluster_key import ClusterKey
+from node.client import Client
 from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
 from tests.dashboard.login import admin, log_in
@@ -119,6 +120,17 @@ def test_a_check_shows_its_hosts_a_late_period_and_an_open_run(open_tab):
         expect(dialog.locator(".times .late")).to_be_visible()
         assert violations(tab) == []
         tab.close()
+
+
+def test_a_waiting_message_without_a_name_begins_with_its_text(open_tab):
+    with single() as node:
+        generated = Client(node.url).schedule(HOSTILE, delay="1d").name
+        message = node.ask("POST", "/home?in=2d", "water the plants").json()
+        node.ask("PUT", "/v1/series/home/twelveletter?in=3d", "put out the bins")
+        rows = open_tab(node, width=1366).page.locator("#later li")
+        expect(rows.locator(".name")).to_have_text([HOSTILE, "water the plants", "home/twelveletter"])
+        expect(rows.locator(".about")).to_have_text([generated, f"home/{message['id']}", ""])
+        expect(rows.locator(".text")).to_have_text(["", "", "put out the bins"])
 
 
 def test_nothing_is_up_without_an_answer(open_tab):

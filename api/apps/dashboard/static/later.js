@@ -10,13 +10,23 @@ const POLL_MS = { least: 2000, perName: 10 };
 const PAGE = 1000;
 const NAMES_MAX = 10_000;
 
-function describe({ plan }, now) {
+/** A message without a name is listed under a generated id: a ULID, or on ntfy's routes its own id. */
+function isUnnamed({ name, plan }) {
+  return /0[0-9a-hjkmnp-tv-z]{25}$/.test(name) || (name === plan.id && /\/[0-9A-Za-z]{12}$/.test(name));
+}
+
+function entryOf({ name, plan }) {
+  return { name, plan, state: "waiting", heading: isUnnamed({ name, plan }) ? plan.raw.trim() : "" };
+}
+
+/** If the text is the heading, the id follows it, because `dayfly retract` needs the id. */
+function describe({ name, plan, heading }, now) {
   return [
     plan.due_at <= now
       ? `due since ${clock(plan.due_at, now)}`
       : `will be posted in ${duration(plan.due_at - now)}`,
-    "",
-    plan.raw,
+    heading ? name : "",
+    heading ? "" : plan.raw,
   ];
 }
 
@@ -48,7 +58,7 @@ export class Later {
       } while (page.more && page.series.length && all.length < NAMES_MAX);
       this.entries = all
         .filter((entry) => !entry.check && entry.plan)
-        .map(({ name, plan }) => ({ name, plan, state: "waiting" }))
+        .map(entryOf)
         .sort((a, b) => a.plan.due_at - b.plan.due_at);
       this.doubt = page.more
         ? `Only the first ${count(all.length)} names are listed: dayfly list --waiting`

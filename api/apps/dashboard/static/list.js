@@ -68,7 +68,7 @@ export class List {
 
   /**
    * `entries` have the bad ones first. `doubt` says why they may be out of date, and then none is shown as
-   * up.
+   * up. An entry's `heading` is shown in place of its name.
    */
   show(entries, now, doubt) {
     Object.assign(this, { entries, now, doubt });
@@ -110,7 +110,7 @@ export class List {
       mark.firstChild.setAttribute("href", `#mark-${MARKS[state] ?? "wait"}`);
     }
     const [said, details, more = ""] = this.describe(entry, this.now);
-    put(name.firstElementChild ?? name, visible(entry.name)); // `extend` may have made it a link.
+    put(name.firstElementChild ?? name, visible(entry.heading || entry.name)); // `extend` may have made it a link.
     put(words, state === "unknown" ? state : this.doubt ? `was ${said}` : said);
     put(about, visible(details));
     put(text, visible(more));
