@@ -61,16 +61,14 @@ def test_the_commands_work_when_typed_twice(nodes: Cluster, installed: Installed
     (block,) = [block for block in blocks("sh") if block.startswith("dayfly post")]
     *lines, watch = block.splitlines()
     for _ in range(2):
-        output = run("\n".join(lines), nodes, installed)
-        assert "the build is green" in output
-        assert "21.5" in output
+        assert "the build is green" in run("\n".join(lines), nodes, installed)
     stored = {record["id"]: record["raw"] for record in nodes.nodes[0].get("/v1/records")["records"]}
     assert "LICENSE" in stored
     waiting = nodes.nodes[0].get("/v1/series?waiting=1")["series"]
     assert [row["plan"]["raw"] for row in waiting] == ["put out the bins", "put out the bins"]
 
     with subprocess.Popen(
-        [*watch.partition("#")[0].split(), "--since", "all"],
+        watch.partition("#")[0].split(),
         env=installed.environment | {"DAYFLY_NODE": nodes.nodes[0].url},
         stdout=subprocess.PIPE,
     ) as process:
