@@ -127,7 +127,8 @@ def _refuse_missing_program(command: tuple[str, ...]) -> NoReturn:
         context = click.get_current_context()
         typed = word.partition("=")[0]
         flags = [flag for param in context.command.params for flag in param.opts]
-        raise click.NoSuchOption(typed, possibilities=get_close_matches(typed, flags), ctx=context)
+        similar = get_close_matches(typed, flags, cutoff=0.8)  # At the default, --sinse resembles --user.
+        raise click.NoSuchOption(typed, possibilities=similar, ctx=context)
     reason = f"there is no program {word!r}; check its name and PATH"
     if len(command) == 1 and start_of_ids(word).startswith(word):
         reason += f", or write --prefix {word} to see only records whose id begins with that"
