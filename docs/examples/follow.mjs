@@ -17,9 +17,17 @@ const REMEMBER_MS = 600_000;
 const SLOW_BYTES_PER_MS = 8;
 // Once an isolated node has the record, a post skips the nodes that have failed within this time.
 const SKIP_MS = 30_000;
+// Node.js opens a connection for each request in progress, and a node takes 64 from one address.
+const POSTS_AT_ONCE = 16;
+// In a burst, a node's time stamps run up to a second ahead of its clock. This covers a second of posts.
+const OWN_POSTS_KEPT = 2000;
 
 // When a post last failed on each node. Later posts try that node last, and so do not wait for it again.
 const failedAt = new Map();
+// Each list of nodes has its own `PostQueue`, so a cluster that is down does not hold up another.
+const queues = new Map();
+// The digests of the latest posts. A later `follow` knows that they are old, whatever their time stamps say.
+const ownPosts = [];
 
 /**
  * @typedef {object} DayflyRecord
@@ -46,8 +54,8 @@ export class Refused extends Error {}
  *
  * @param {string[]} nodes The URLs of the nodes, or of one load balancer.
  * @param {object} [options]
- * @param {string} [options.prefix] Only records whose id begins with this.
- * @param {string} [options.since] `now` (the first answer of a node), `all`, or a duration such as `10m`.
+ * @param {string | readonly string[]} [options.prefix] Only records whose id begins with one of these.
+ * @param {string} [options.since] `now` (the time of this call), `all`, or a duration such as `10m`.
  * @param {string} [options.token]
  * @param {AbortSignal} [options.signal] Ends the loop.
  * @param {(node: string, error: unknown) => void} [options.onError] Called for each failed connection.
@@ -55,18 +63,15 @@ export class Refused extends Error {}
  *     again, or without its record. The loop waits for a promise, and ends with an exception.
  * @returns {AsyncGenerator<DayflyRecord, void>}
  */
-export async function* follow(nodes, options = {}) {
-  checkNodes(nodes);
-  const seen = new Seen();
-  for await (const event of eventsOfAny(nodes, options)) {
-    if (event.event === "record" && seen.add(event)) yield event;
-    if (event.event === "retracted") await options.onRetracted?.(event.id);
-  }
+export function follow(nodes, options = {}) {
+  // A generator runs only once it is read, so the start is noted outside of it.
+  return records(nodes, options, performance.now(), new Set(ownPosts));
 }
 
 /**
  * Post a text. If a node fails or falls silent, try the next with the same id, so that it is stored once.
  * The next node is also tried if a node has lost its peers. If none confirms, the receipt has a `warning`.
+ * Only 16 posts are sent at a time, and further calls wait for their turn.
  *
  * @param {string[]} nodes The URLs of the nodes. Each is tried once.
  * @param {string} raw
@@ -85,9 +90,16 @@ export async function post(nodes, raw, options = {}) {
   const id = prefix + (options.id ?? newId());
   const body = new TextEncoder().encode(JSON.stringify({ id, raw, attributes, ttl }));
   const headers = withToken({ "content-type": "application/json", prefer: "health" }, token);
+  // The caller may change its arguments while this post waits, so nothing below reads them.
+  const urls = [...nodes];
+  return queueOf(urls).run(id, () => postToAny(urls, id, headers, body));
+}
+
+/** Send a post to one node after the other, until a node with peers has confirmed it. */
+async function postToAny(nodes, id, headers, body) {
   const errors = [];
   let isolatedReceipt;
-  for (const node of [...nodes].sort((a, b) => (failedAt.get(a) ?? 0) - (failedAt.get(b) ?? 0))) {
+  for (const node of nodes.sort((a, b) => (failedAt.get(a) ?? 0) - (failedAt.get(b) ?? 0))) {
     if (isolatedReceipt && Date.now() - (failedAt.get(node) ?? 0) < SKIP_MS) break;
     try {
       const signal = AbortSignal.timeout(SILENCE_MS + Math.ceil(body.length / SLOW_BYTES_PER_MS));
@@ -96,6 +108,7 @@ export async function post(nodes, raw, options = {}) {
       const receipt = await response.json();
       // After a redirection, the status 200 can be that of a GET.
       if (receipt.id !== id) throw new Error(`${node} sent no receipt`);
+      if (ownPosts.push(receipt.digest) > OWN_POSTS_KEPT) ownPosts.shift();
       if (response.headers.get("dayfly-health") !== "isolated") return receipt;
       const warning = `${node} has lost its peers, which get the record when they are back`;
       isolatedReceipt = { ...receipt, warning: receipt.warning ? `${receipt.warning}. ${warning}` : warning };
@@ -109,17 +122,32 @@ export async function post(nodes, raw, options = {}) {
   throw new AggregateError(errors, `no node has confirmed ${id}: ${errors.join("; ")}`);
 }
 
+/** Yield each selected record once. `earlierPosts` has the digests of our own posts before the call. */
+async function* records(nodes, options, calledAt, earlierPosts) {
+  checkNodes(nodes);
+  const { prefix, since = "now", token, signal, onError = console.warn } = options;
+  const prefixes = prefixesOf(prefix);
+  if (since !== "now") earlierPosts.clear();
+  const seen = new Seen();
+  for await (const event of eventsOfAny(nodes, { prefixes, since, token, signal, onError }, calledAt)) {
+    if (!prefixes.some((each) => event.id?.startsWith(each))) continue;
+    if (event.event === "record" && seen.add(event) && !earlierPosts.has(event.digest)) yield event;
+    if (event.event === "retracted") await options.onRetracted?.(event.id);
+  }
+}
+
 /** Yield the events of one node after the other. Some come twice. */
-async function* eventsOfAny(nodes, options) {
-  const { prefix = "", since = "now", token, signal, onError = console.warn } = options;
-  const query = { prefix, since, checkpoint: "new" };
+async function* eventsOfAny(nodes, options, calledAt) {
+  const { since, signal, onError } = options;
+  const query = { since, checkpoint: "new" };
   let node = nodes[0];
   let failures = 0;
   while (!signal?.aborted) {
     let healthyNode;
     let lines = 0;
     try {
-      for await (const event of events(node, query, token, signal)) {
+      if (isRelative(query.since)) query.since = yield* findStart(node, options, calledAt);
+      for await (const event of stream(node, query, options)) {
         // The first line proves nothing, as a node that is about to stop sends it too.
         if (++lines > 1) failures = 0;
         query.since = event.cursor;
@@ -129,7 +157,7 @@ async function* eventsOfAny(nodes, options) {
         // This node is full or isolated. Go on reading it until another one is known to be well.
         if (healthyNode) break;
         for (const other of nodes.filter((each) => each !== node)) {
-          isHealthy(other, prefix, token, signal).then((yes) => {
+          isHealthy(other, options).then((yes) => {
             if (yes) healthyNode = other;
           });
         }
@@ -146,8 +174,47 @@ async function* eventsOfAny(nodes, options) {
   }
 }
 
-/** Yield the events of one connection. Throws if the node is silent for too long. */
-async function* events(node, query, token, signal) {
+/** Return whether `since` is `now` or a duration, which a node would count from the request. */
+function isRelative(since) {
+  return since !== "all" && /[a-z]\s*$/i.test(since);
+}
+
+/**
+ * Return a `since` that any node counts from the call of `follow`. This may yield the first event.
+ *
+ * The time that has passed is subtracted from the node's clock, so our own clock may be wrong. The node has
+ * read its clock before its answer arrives, so the start is too early by that delay, and never too late.
+ */
+async function* findStart(node, options, calledAt) {
+  const isNow = options.since === "now";
+  const { next } = await firstPage(node, isNow ? "0ms" : options.since, options);
+  // A cursor is `BOOT.SEQ.TIME`, where the time is the node's clock minus the duration.
+  const [boot, , time] = next.split(".");
+  const start = Math.max(time - Math.ceil(performance.now() - calledAt), 0);
+  if (!isNow) return String(start);
+  // Whatever has reached the node after the first new event is new too, even if a slow clock has stamped it.
+  const page = await firstPage(node, `${boot}.0.${start}`, options);
+  for (const record of page.records) yield { event: "record", ...record };
+  for (const id of page.retracted ?? []) yield { event: "retracted", id };
+  // With leading zeros, the time applies only after a failover, and to what a starting node still copies.
+  return page.next.replace(/\d+$/, String(start).padStart(15, "0"));
+}
+
+/** Return a page with the first record or retraction from `since` on, if there is one. */
+async function firstPage(node, since, options) {
+  for await (const page of get(node, "/v1/records", { since, limit: 1 }, "application/json", options)) {
+    if (page.next) return page;
+  }
+  throw new Error(`${node} sent no page of records`);
+}
+
+function stream(node, query, options) {
+  return get(node, "/v1/stream", { ...query, keepalive: KEEPALIVE_S }, "application/x-ndjson", options);
+}
+
+/** Yield each line of a response, parsed as JSON. Throws if the node is silent for too long. */
+async function* get(node, path, query, accept, { prefixes, token, signal }) {
+  signal?.throwIfAborted();
   const connection = new AbortController();
   const abort = () => connection.abort();
   let silenceMs = SILENCE_MS;
@@ -158,9 +225,13 @@ async function* events(node, query, token, signal) {
   };
   signal?.addEventListener("abort", abort);
   try {
-    const parameters = new URLSearchParams({ ...query, keepalive: KEEPALIVE_S });
-    const url = urlOf(node, `/v1/stream?${parameters}`);
-    const headers = withToken({ accept: "application/x-ndjson" }, token);
+    const parameters = new URLSearchParams(query);
+    // A node up to 0.8.0 reads only the first prefix. An empty one makes it send everything, and `records`
+    // filters. Later nodes ignore an empty prefix beside others.
+    if (prefixes.length > 1) parameters.append("prefix", "");
+    for (const prefix of prefixes) parameters.append("prefix", prefix);
+    const url = urlOf(node, `${path}?${parameters}`);
+    const headers = withToken({ accept }, token);
     const response = await inTime(fetch(url, { headers, cache: "no-store", signal: connection.signal }));
     if (!response.ok) throw errorOf(node, response.status, await inTime(response.text()));
     const reader = response.body.getReader();
@@ -168,7 +239,7 @@ async function* events(node, query, token, signal) {
     let rest = "";
     while (true) {
       const { value, done } = await inTime(reader.read());
-      if (done) return;
+      if (done) break;
       const lines = (rest + decoder.decode(value, { stream: true })).split("\n");
       rest = lines.pop() ?? "";
       for (const line of lines) {
@@ -178,6 +249,7 @@ async function* events(node, query, token, signal) {
         signal?.throwIfAborted();
       }
     }
+    if (rest) yield JSON.parse(rest);
   } finally {
     signal?.removeEventListener("abort", abort);
     abort();
@@ -185,9 +257,9 @@ async function* events(node, query, token, signal) {
 }
 
 /** Return whether the first keepalive of a node reports no trouble. */
-async function isHealthy(node, prefix, token, signal) {
+async function isHealthy(node, options) {
   try {
-    for await (const event of events(node, { prefix }, token, signal)) return !event.trouble;
+    for await (const event of stream(node, {}, options)) return !event.trouble;
   } catch {
     // A node that does not answer is not healthy.
   }
@@ -196,6 +268,19 @@ async function isHealthy(node, prefix, token, signal) {
 
 function checkNodes(nodes) {
   if (!Array.isArray(nodes) || !nodes.length) throw new TypeError("nodes must be an array of URLs");
+}
+
+/** @param {string | readonly string[]} [prefix] */
+function prefixesOf(prefix = "") {
+  const prefixes = typeof prefix === "object" ? [...prefix] : [prefix];
+  if (!prefixes.length) throw new TypeError("prefix is an empty array; leave it out to follow all records");
+  return prefixes.includes("") ? [""] : prefixes;
+}
+
+function queueOf(nodes) {
+  const key = [...nodes].sort().join(" ");
+  if (!queues.has(key)) queues.set(key, new PostQueue());
+  return queues.get(key);
 }
 
 function urlOf(node, path) {
@@ -216,6 +301,42 @@ function errorOf(node, status, text) {
 function newId() {
   const [random] = crypto.getRandomValues(new BigUint64Array(1));
   return Date.now().toString(36).padStart(9, "0") + random.toString(36).padStart(13, "0");
+}
+
+/** Runs `POSTS_AT_ONCE` posts. The others wait in the order of their calls. */
+class PostQueue {
+  #running = 0;
+  #waiting = [];
+  // When a post was last confirmed, or the queue last stopped being idle.
+  #progressAt = 0;
+
+  /** Wait for a turn, and return the result of `send`. */
+  async run(id, send) {
+    if (this.#running === 0) this.#progressAt = performance.now();
+    if (this.#running < POSTS_AT_ONCE) this.#running++;
+    else await new Promise((resolve, reject) => this.#waiting.push({ id, resolve, reject }));
+    try {
+      const receipt = await send();
+      this.#progressAt = performance.now();
+      return receipt;
+    } catch (error) {
+      // In an outage, each waiting post would wait for all nodes again, and the queue could grow without end.
+      const isStalled = performance.now() - this.#progressAt >= SILENCE_MS;
+      if (isStalled && error instanceof AggregateError) this.#rejectWaiting(error.errors);
+      throw error;
+    } finally {
+      const next = this.#waiting.shift();
+      if (next) next.resolve();
+      else this.#running--;
+    }
+  }
+
+  #rejectWaiting(errors) {
+    const reason = `all nodes have failed: ${errors.join("; ")}`;
+    for (const { id, reject } of this.#waiting.splice(0)) {
+      reject(new AggregateError(errors, `${id} was not sent, because ${reason}`));
+    }
+  }
 }
 
 /** The records that were yielded, until they expire. */

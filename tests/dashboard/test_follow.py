@@ -41,11 +41,11 @@ http {
 }
 """
 
-FOLLOW = """async ([name, nodes, token]) => {
+FOLLOW = """async ([name, nodes, token, options = { prefix: "a/", since: "all" }]) => {
   const { follow } = await import("/follow.mjs");
   const ids = (window[name] = []);
   (async () => {
-    for await (const record of follow(nodes, { prefix: "a/", since: "all", token })) ids.push(record.id);
+    for await (const record of follow(nodes, { ...options, token })) ids.push(record.id);
   })().catch((error) => ids.push(error.message));
 }"""
 
@@ -144,8 +144,9 @@ def test_a_page_logs_in_and_its_event_source_outlives_a_restart(browser, tmp_pat
             auth = page.evaluate(BARE, [node.url, token])
             page.evaluate(FOLLOW, ["followed", [node.url], token])
             page.evaluate(FOLLOW, ["refused", [node.url], "wrong"])
+            page.evaluate(FOLLOW, ["latest", [node.url], token, {"prefix": ["a/before", "a/after"]}])
             node.post_batch(["x"], "a/before", **login)
-            wait_for(page, "a/before0", "sent", "framed", "followed")
+            wait_for(page, "a/before0", "sent", "framed", "followed", "latest")
             page.wait_for_function("refused[0]?.includes('401')", polling=100)
             node.kill()
             # While the node waits for this peer, it does not know which tokens are valid.
@@ -154,7 +155,7 @@ def test_a_page_logs_in_and_its_event_source_outlives_a_restart(browser, tmp_pat
             wait_for_port(node.port)
             assert node.ask("GET", "/v1/records", **login).status == 503
             node.wait_ready().post_batch(["x"], "a/after", **login)
-            wait_for(page, "a/after0", "sent", "followed")
+            wait_for(page, "a/after0", "sent", "followed", "latest")
         assert token not in node.log.read_text()
         assert auth[:30] not in node.log.read_text()
 
@@ -177,6 +178,103 @@ def test_node_js_leaves_a_full_node_for_one_of_an_earlier_release(tmp_path):
         old.wait_ready().post_batch(["x"] * 5, "a/")
         urls = json.dumps([f"http://127.0.0.1:{free_port()}", full.url, old.url])
         assert javascript(IN_NODE_JS, MODULE, urls) == [f"a/{number}" for number in range(5)]
+
+
+STARTS = """import(process.argv[1]).then(async ({ follow, post }) => {
+  const nodes = [process.argv[2]], rounds = [], signal = AbortSignal.timeout(60_000);
+  for (const [round, since] of [...Array(20).fill("now"), "1ms"].entries()) {
+    const prefix = `${round}/`, calls = [];
+    if (since === "now") await post(nodes, "before", { prefix, id: "before" });
+    const onRetracted = () => calls.push("retracted");
+    const records = follow(nodes, { prefix, since, onRetracted, signal });
+    if (round === 0) await fetch(`${nodes[0]}/v1/records/0/before`, { method: "DELETE" });
+    for (const raw of ["first", "second"]) await post(nodes, raw, { prefix });
+    for await (const record of records) if (calls.push(record.raw) && record.raw === "second") break;
+    rounds.push(calls);
+  }
+  console.log(JSON.stringify(rounds));
+})"""
+
+
+def test_follow_begins_at_the_call_and_not_when_the_loop_does():
+    with lone_node() as node:
+        rounds = javascript(STARTS, MODULE, node.url)
+    assert rounds == [["retracted", "first", "second"]] + [["first", "second"]] * 20
+
+
+PREFIXES = """import(process.argv[1]).then(async ({ follow, post }) => {
+  const nodes = [process.argv[2]], got = [], signal = AbortSignal.timeout(60_000);
+  const read = async (prefix) => {
+    const ids = [], onRetracted = (id) => ids.push(`-${id}`);
+    for await (const { id } of follow(nodes, { prefix, onRetracted, signal }))
+      if (ids.push(id) && id === "b/last") return ids;
+  };
+  for (const prefix of [["b/", "a/"], ["b/"], ["b/", ""], []]) got.push(read(prefix).catch((e) => e.message));
+  for (const id of ["c/1", "a/1", "b/1"]) await post(nodes, "x", { id });
+  for (const id of ["c/2", "a/2"]) await fetch(`${nodes[0]}/v1/records/${id}`, { method: "DELETE" });
+  await post(nodes, "x", { id: "b/last" });
+  console.log(JSON.stringify(await Promise.all(got)));
+})"""
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_several_prefixes_select_their_union(tmp_path, is_old):
+    with cluster() as c:
+        if is_old:
+            c.code = unpack(tmp_path, "0.7.0")  # It reads only one prefix.
+        node = c.add(multicast=False).wait_ready()
+        both, one, everything, none = javascript(PREFIXES, MODULE, node.url)
+    assert both == ["a/1", "b/1", "-a/2", "b/last"]
+    assert one == ["b/1", "b/last"]
+    assert everything == ["c/1", "a/1", "b/1", "-c/2", "-a/2", "b/last"]
+    assert "empty array" in none
+
+
+BURST = """import(process.argv[1]).then(async ({ post }) => {
+  const nodes = [process.argv[2]], options = { attributes: {} }, realFetch = fetch;
+  let running = 0, most = 0;
+  globalThis.fetch = (...call) => {
+    most = Math.max(most, ++running);
+    return realFetch(...call).finally(() => running--);
+  };
+  await post(nodes, "x", { id: "taken" });
+  const posts = Array.from({ length: 20 }, () => post(nodes, "other", { id: "taken" }));
+  for (let number = 0; number < 200; number++) {
+    options.attributes.title = String(number);
+    posts.push(post(nodes, String(number), options));
+  }
+  nodes.pop();
+  const results = await Promise.allSettled(posts);
+  console.log(JSON.stringify([most, results.map((each) => each.value?.result ?? each.reason.message)]));
+})"""
+
+
+def test_a_burst_of_posts_queues_and_goes_on_after_refusals():
+    with lone_node() as node:
+        most, results = javascript(BURST, MODULE, node.url)
+        titles = {record.raw: record.attributes.get("title") for record in Client(node.url).list()}
+    assert most == 16
+    assert all("id-conflict" in result for result in results[:20])
+    assert results[20:] == ["stored"] * 200
+    assert titles == {"x": None} | {str(number): str(number) for number in range(200)}
+
+
+OUTAGE = """import(process.argv[1]).then(async ({ post }) => {
+  const [silent, healthy] = process.argv.slice(2), results = [];
+  const note = (posting) => posting.then(({ result }) => result, (error) => `${error.name} ${error.message}`)
+    .then((result) => results.push(result));
+  await Promise.all([...Array(100).fill(silent), healthy].map((node) => note(post([node], "x"))));
+  console.log(JSON.stringify(results));
+})"""
+
+
+def test_in_an_outage_waiting_posts_throw_unsent_and_another_cluster_is_not_held_up():
+    with mock_node() as silent, lone_node() as healthy:
+        silent.may_answer.clear()
+        first, *errors = javascript(OUTAGE, MODULE, silent.url, healthy.url)
+    assert first == "stored"
+    assert [error.split()[0] for error in errors] == ["AggregateError"] * 100
+    assert sum("was not sent" in error for error in errors) == 100 - len(silent.requests) == 84
 
 
 POSTS = """import(process.argv[1]).then(async ({ post, Refused }) => {
@@ -243,9 +341,10 @@ def test_a_retraction_goes_to_its_callback_whose_exception_ends_the_loop():
 
 
 TYPED = """import { type DayflyRecord, follow, post } from "./follow.mjs";
+const prefix = ["a/", "b/"] as const;
 const records = new Map<string, DayflyRecord>();
 const id: string = (await post(["a"], "hello", { ttl: "1m" })).id;
-for await (const record of follow(["a"], { onRetracted: (id) => records.delete(id) })) {
+for await (const record of follow(["a"], { prefix, onRetracted: (id) => records.delete(id) })) {
   const title: string | undefined = record.attributes?.title;
   // @ts-expect-error
   record.attributes.title;
