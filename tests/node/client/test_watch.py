@@ -1,4 +1,4 @@
-"""Where a watch begins, how it waits, and when it leaves a node."""
+"""Where a watch begins, and how it waits. Failover is in tests/system/test_subscriber_failover.py."""
 
 import queue
 import signal
@@ -14,7 +14,6 @@ import pytest
 
 from dayfly import Client, NodeRefused, NodeUnreachable, WatchState
 from tests.api.nodes import lone_node
-from tests.partitions import cuttable_cluster
 from tests.processes import ROOT, cluster, wait_until
 from tests.relay import relay_to
 
@@ -90,42 +89,6 @@ def test_a_dropped_watch_leaves_no_thread(node):
     before = set(threading.enumerate())
     assert next(Client(node.url).watch(since="all", prefix="dropped/")).raw == "x"
     wait_until(lambda: set(threading.enumerate()) <= before, "the thread has ended")
-
-
-@pytest.mark.heavy
-def test_a_watch_leaves_an_isolated_and_a_frozen_node_but_not_the_last_survivor():
-    with cuttable_cluster(3) as c, Client(*(node.url for node in c.nodes)).watch() as watch:
-        first, second, third = c.nodes
-        third.post("all are well")
-        assert watch.next(30).raw == "all are well"
-        c.cut(first)
-        third.post("the first is cut off")
-        assert watch.next(60).raw == "the first is cut off"
-        first.kill()
-        second.signal(signal.SIGSTOP)
-        third.post("the second is frozen")
-        assert watch.next(30).raw == "the second is frozen"
-        second.kill()
-        wait_until(
-            lambda: third.ask("GET", "/readyz", prefer="health").headers["dayfly-health"] == "isolated",
-            "the third is isolated",
-        )
-        assert watch.next(2.5) is None  # A keepalive tells the watch so.
-        third.post("only the third is left")
-        assert watch.next(30).raw == "only the third is left"
-
-
-@pytest.mark.heavy
-def test_a_watch_leaves_a_full_node():
-    with cluster() as c:
-        small, large = c.add("--records-max", "1000"), c.add()
-        c.wait_linked()
-        with Client(small.url, large.url).watch(prefix="k/") as watch:
-            large.post("x", "k/1")
-            assert watch.next(30).id == "k/1"
-            large.post_batch(["x"] * 1500, "filler/")
-            large.post("x", "k/2")
-            assert watch.next(30).id == "k/2"
 
 
 @pytest.mark.heavy
