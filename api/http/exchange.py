@@ -373,6 +373,11 @@ class GuardedWSStream(WSStream):
         while True:
             with trio.move_on_after(interval_s):
                 await self._over.wait()
+            if not self._received:
+                # A node that was frozen can notice its deadlines before it notices its sockets. The reading
+                # task runs in the next pass of the event loop, but not always before this one.
+                await trio.lowlevel.checkpoint()
+                await trio.lowlevel.checkpoint()
             if self.closed:
                 return
             if not (self._received or self._delivering):

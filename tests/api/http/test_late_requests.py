@@ -93,6 +93,19 @@ async def test_a_websocket_that_opens_at_a_deadline_stays_open(virtual_clock):
         assert await WebSocket(client).text() == "hello"
 
 
+@pytest.mark.parametrize("is_noticed", [True, False], ids=["noticed", "unnoticed"])
+@pytest.mark.also_https
+async def test_a_message_at_the_deadline_of_a_ping_is_answered(virtual_clock, is_noticed):
+    async with running(PlainApp(), LIMITS) as server:
+        client = await server.client()
+        assert (await client.ask(HANDSHAKE)).status == 101
+        await wait_all_tasks_blocked()
+        virtual_clock.jump(LIMITS.websocket_ping_interval_s)
+        assert await client.take(2) == b"\x89\x00"
+        await say_at_deadline(virtual_clock, client, frame(b"hello"), is_noticed)
+        assert await WebSocket(client).text() == "hello"
+
+
 async def test_a_byte_at_the_deadline_does_not_renew_the_limit_of_a_head(virtual_clock):
     async with running(PlainApp(), LIMITS) as server:
         client = await server.client()
