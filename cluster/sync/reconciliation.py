@@ -170,13 +170,20 @@ class Reconciliation:
         # Records that are new by the peer's clock are still on their way.
         return max(self._ttl_ms - self._margin_ms(peer), 0), STABLE_AGE_MS + max(-peer.offset_ms, 0)
 
+    def has_window(self, peer: Peer) -> bool:
+        """Whether the TTL is long enough, and the clocks are close enough, for a ping to compare records."""
+        lower_age_ms, upper_age_ms = self.window_ages_ms(peer)
+        return lower_age_ms > upper_age_ms
+
     def _margin_ms(self, peer: Peer) -> int:
         """Return for how long before its expiry, by our clock, a record is no longer compared."""
-        # Under a short TTL, a long margin would leave nothing to compare, and all stores would look equal.
-        most_ms = self._ttl_ms // 4
         if not peer.compares_settled:
-            return min(WIDE_MARGIN_MS, most_ms)
-        return max(peer.offset_ms, 0) + min(round(peer.timeout_s(MARGIN_S) * 1000), most_ms)
+            return self._limit_margin(WIDE_MARGIN_MS)
+        return max(peer.offset_ms, 0) + self._limit_margin(round(peer.timeout_s(MARGIN_S) * 1000))
+
+    def _limit_margin(self, margin_ms: int) -> int:
+        """Shorten a margin that would leave little to compare under a short TTL."""
+        return min(margin_ms, self._ttl_ms // 4)
 
     def fingerprint(self, peer: Peer, lower_ms: int, upper_ms: int) -> bytes:
         """Return the fingerprint of a ping's window, as this peer computes it."""
@@ -415,12 +422,15 @@ class Reconciliation:
         both_ends = joining or peer in self.full_peers
         repeated = peer in self._history and self._history[peer].retry_s > RETRY_S_MIN
         margin_ms = 0 if both_ends or repeated else self._margin_ms(self._peers[peer])
-        lower_ms = max(now.wall_ms - self._ttl_ms + margin_ms, 0)
         peer_records = self._joins.pop(peer, 0)
         upper_ms = max(now.wall_ms + (FUTURE_MS_MAX if both_ends else -STABLE_AGE_MS), 0)
         pushed_ms = self._turns.pushed_until_ms(peer, now.s)
         if pushed_ms is not None and not both_ends:
+            # Behind a backlog, short-lived records are on their way too, and their keys lie at the lower end.
+            if pushed_ms < upper_ms + min(self._peers[peer].offset_ms, 0):
+                margin_ms = max(margin_ms, self._limit_margin(WIDE_MARGIN_MS))
             upper_ms = max(min(upper_ms, pushed_ms - STABLE_AGE_MS), 0)
+        lower_ms = max(now.wall_ms - self._ttl_ms + margin_ms, 0)
         session = Session(peer, lower_ms, upper_ms, now.s, joining, peer_records)
         self._sessions[peer] = session
         if joining:

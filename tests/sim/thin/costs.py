@@ -4,6 +4,7 @@ from random import Random
 
 from cluster.links.outbox import PUSH_BYTES_MAX
 from cluster.protocol.codec import BATCH_BYTES
+from node.admission import PostedRecord
 from tests.sim import checks
 from tests.sim.thin.sites import Sites
 from tests.sim.wire import UNSENT_BYTES
@@ -14,6 +15,18 @@ TEXT_BYTES = 600
 # So many records may cross a link twice: a copy learns only from a page of known records that it has closed
 # the gap, and the next ones are then on their way.
 DUPLICATES_MAX = 3 * BATCH_BYTES // TEXT_BYTES
+
+# The same for short-lived batches, as a share of their records.
+DUPLICATE_SHARE_MAX = 0.05
+
+
+def short_lived_batches(sites, host, count, length, batches):
+    """Post batches with a TTL of a minute, one every 40 s. Return the share of records that came twice."""
+    before = sites.duplicates
+    for _ in range(batches):
+        host.post([PostedRecord(text.raw, text.id, ttl=60) for text in sites.texts(count, length)])
+        sites.world.run(40)
+    return (sites.duplicates - before) / (count * batches)
 
 
 class CostRun:
@@ -32,6 +45,7 @@ class CostRun:
         self.sites.share(self.sites.texts(self.rng.choice((0, 300, 2_000)), TEXT_BYTES))
         self.world.run(10)
         self.outage()
+        self.batches()
         self.flood()
         checks.anytime(self.world)
 
@@ -57,6 +71,15 @@ class CostRun:
         allowed = DUPLICATES_MAX * len(self.shops)
         if sites.duplicates > allowed:
             raise Violation(f"{sites.duplicates} records came twice, but at most {allowed} may")
+
+    def batches(self):
+        """Fill up to half of a link with short-lived batches, and bound the duplicates."""
+        sender, _ = self._any_pair()
+        length = self.rng.choice((1_000, 4_000))
+        count = round(self.rng.choice((10, 20)) * self.sites.uplink.bytes_per_s / length)
+        share = short_lived_batches(self.sites, sender, count, length, 3) / len(self.shops)
+        if share > DUPLICATE_SHARE_MAX:
+            raise Violation(f"{share:.0%} of the short-lived records came twice")
 
     def flood(self):
         """Post more than a link or even its outbox takes, and bound the wait of an urgent record."""

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.sim.thin.costs import DUPLICATE_SHARE_MAX, short_lived_batches
 from tests.sim.thin.sites import Sites
 
 
@@ -113,6 +114,11 @@ def test_a_record_crosses_the_link_once(link, is_cut):
     sites.converge(240)
     sites.world.run(60)
     assert sites.duplicates <= 0.05 * 1_200
+
+
+def test_a_short_lived_batch_crosses_the_link_once():
+    sites, _, shop = linked(128, 20, 1)
+    assert short_lived_batches(sites, shop, 100, 4_000, 2) <= DUPLICATE_SHARE_MAX
 
 
 @pytest.mark.parametrize("link", [(64, 700, 2), (128, 150, 1), (256, 150, 1)], ids=str)
