@@ -74,8 +74,8 @@ class Liveness:
         return names | {node.hex(): peer.hello.name for node, peer in self._peers.items()}
 
     def partial_size(self, now_s: float) -> int:
-        """Return how many nodes run, with partial views. A peer's estimate counts while the list is new."""
-        if now_s < self._large_s + SIZE_HINT_S:
+        """Return how many nodes run, with partial views. A peer's estimate counts until the list is whole."""
+        if now_s < self._large_s + SIZE_HINT_S and not self._has_whole_list:
             return self._hyparview.size
         return self.members.size(self._peers)
 

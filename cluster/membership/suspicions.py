@@ -13,7 +13,9 @@ serves as the incarnation number. A node on the member list is in one of three s
 - A node that hears a suspicion of itself publishes a new fact. Whoever has a newer one answers with it.
 - News is flooded, because the trees of the facts are broken just when nodes die.
 - A new link gets the states other than alive, since it may have missed a flood. A node's first link carries
-  the whole list, ahead of the registry.
+  the whole list, ahead of the registry. So does a link between nodes whose lists seem to differ, because it
+  may join two parts of the cluster.
+- A node's first fact is flooded too, so that receipts count a newcomer at once.
 
 Earlier releases skip `MemberStates`, so they neither refute a suspicion nor pass it on. While one is listed,
 nobody is suspected, and a dead node is unlisted when its fact expires (docs/contributing/decisions/0025).
@@ -48,12 +50,17 @@ class Suspicions:
         """Return what the new peer may have missed. `is_filled`: our own list has had time to fill."""
         states = self._members.states(now.s)
         is_first = event.hello.links == 0 or event.ours.links == 0
-        if not is_first:
+        lists_differ = event.hello.node_id not in self._members or event.hello.size != event.ours.size
+        if not (is_first or lists_differ):
             states = [each for each in states if each.state != ALIVE]
         if not states:
             return []
         complete = is_first and is_filled and len(states) <= MEMBER_STATES_MAX
         return [Send(event.hello.node_id, MemberStates(states[:MEMBER_STATES_MAX], complete))]
+
+    def joined(self, now: Now) -> list[Effect]:
+        """Flood this node's first fact, which would take a second for each hop along its new tree."""
+        return self._flood([self._members.node_id], None, now)
 
     def suspect(self, nodes: Iterable[bytes], now: Now) -> list[Effect]:
         """Suspect nodes that do not answer."""
