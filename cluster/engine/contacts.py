@@ -43,7 +43,7 @@ class Contact(Struct, frozen=True, gc=False):
         comparing: such a comparison is queued or runs, or what it found is still on its way, or the peer's
             registry is.
         sync_age_s: see `Peer.sync_age_s`.
-        can_agree: neither store is full.
+        can_agree: neither store is full, and pings compare records.
     """
 
     node_id: bytes
@@ -159,7 +159,7 @@ class ContactLog:
                 reconciliation.compared_s.get(node, -inf),
                 reconciliation.is_comparing(node) or node in self._registries_awaited,
                 sync_age_s=peer.sync_age_s(now.s),
-                can_agree=not reconciliation.cannot_agree(node),
+                can_agree=not reconciliation.cannot_agree(node) and reconciliation.has_window(peer),
             )
             for node, peer in self._membership.peers.items()
         ]

@@ -1,7 +1,13 @@
 """Pings: failure detection, clock checks, and the trigger of anti-entropy.
 
 Ping and pong carry a fingerprint of the sender's records; a mismatch starts a reconciliation. `lag_ms` is the
-lag of the sender's event loop.
+lag of the sender's event loop. What equal fingerprints mean:
+
+- Two empty windows are always equal, so they are no agreement.
+- A retraction removes a settled record at once. So a pong may equal only the fingerprint that the ping had.
+  That agreement dates from the sending of the ping, because a row may have been damaged since.
+- A query (`post_queries.py`) tells only the `Unsent` of its sender. It sets neither `Peer.in_sync` nor
+  `Peer.clock_ms`, which alerts read together, and the sender's ordinary pings go on beside it.
 
 A message that has waited makes its sender's clock look behind, but never ahead. So a ping gives only a lower
 bound of the clocks' offset, and a pong, whose round trip is known, gives both bounds. The estimate moves only
@@ -64,6 +70,11 @@ class Pings:
         idle = [node for node in nodes if node in peers and not peers[node].open_pings]
         return [Send(node, self._make_ping(peers[node], lag_ms, now, until_ms)) for node in idle]
 
+    def query(self, node_id: bytes, lag_ms: int, now: Now) -> Effect:
+        """Ask a peer whether it has all pending posts."""
+        peer = self._membership.peers[node_id]
+        return Send(node_id, self._make_ping(peer, lag_ms, now, self._unsent.last_ms + 1, is_query=True))
+
     def ping(self, node_id: bytes, ping: Ping, lag_ms: int, now: Now) -> list[Effect]:
         peer = self._membership.peers[node_id]
         if ping.rtt_us:
@@ -78,16 +89,23 @@ class Pings:
         fingerprint = self._reconciliation.fingerprint(peer, *window_ms)
         table = self._link_state.repairs_for(node_id) if self._link_state.differs(ping.topology) else []
         pong = Pong(ping.seq, now.wall_ms, lag_ms, len(self._holdings), fingerprint, bool(table))
+        effects = [Send(node_id, pong), *measuring, *table]
+        self._plan_next(node_id)
+        if refusal := clock_refusal(peer.offset_ms):
+            return [*effects, CloseLink(node_id, *refusal)]
+        if ping.is_query:
+            return effects
+        peer.clock_ms = ping.wall_ms
         same = fingerprint == ping.fingerprint
-        effects = [Send(node_id, pong), *measuring, *table, *self._compare(node_id, same, window_ms, now)]
+        effects += self._conclude(node_id, window_ms, now.s if same else None, now)
         if same and self._unsent.is_pending_before(window_ms[0], now.wall_ms):
             effects += self.probe([node_id], lag_ms, now)  # Only our own ping reaches back that far.
         return effects
 
     def pong(self, node_id: bytes, pong: Pong, now: Now) -> list[Effect]:
         peer = self._membership.peers[node_id]
-        peer.clock_ms = pong.wall_ms
         if all(sent.seq != pong.seq for sent in peer.open_pings):
+            peer.clock_ms = pong.wall_ms
             return []
         sent = peer.open_pings.popleft()
         while sent.seq != pong.seq:  # A peer answers in order.
@@ -96,13 +114,33 @@ class Pings:
         _note_round_trip(peer, rtt_s)
         _note_status(peer, pong, now)
         peer.offset_ms = min(peer.offset_ms, peer.least_offset_ms + round(rtt_s * 1000))
-        # A peer that sends much hears only our pings, so its late pong must not postpone the next one.
-        peer.pinged_s = max(peer.pinged_s, sent.sent_s)
-        same = self._reconciliation.fingerprint(peer, *sent.window_ms) == pong.fingerprint
-        table = self._link_state.repairs_for(node_id) if pong.topology_differs else []
-        return table + self._compare(node_id, same, sent.window_ms, now)
+        if not sent.is_query:
+            # A peer that sends much hears only our pings, so its late pong must not postpone the next one.
+            peer.pinged_s = max(peer.pinged_s, sent.sent_s)
+            peer.clock_ms = pong.wall_ms
+        effects = self._link_state.repairs_for(node_id) if pong.topology_differs else []
+        self._plan_next(node_id)
+        if refusal := clock_refusal(peer.offset_ms):
+            return [*effects, CloseLink(node_id, *refusal)]
+        agreed_s = self._agreed_s(peer, sent, pong, now)
+        if sent.is_query:
+            self._unsent.compared(*sent.window_ms, now.wall_ms, agrees=agreed_s is not None)
+            return effects
+        return effects + self._conclude(node_id, sent.window_ms, agreed_s, now)
 
-    def _make_ping(self, peer: Peer, lag_ms: int, now: Now, until_ms: int = 0) -> Ping:
+    def _agreed_s(self, peer: Peer, sent: OpenPing, pong: Pong, now: Now) -> float | None:
+        """Return when this node held the records that the pong stands for, or None if they differ."""
+        if pong.fingerprint == self._reconciliation.fingerprint(peer, *sent.window_ms):
+            return now.s
+        # After the clock was set back, the window may have posts that the ping's fingerprint lacks.
+        was_set_back = now.wall_ms - (now.s - sent.sent_s) * 1000 < sent.window_ms[1]
+        if pong.fingerprint == sent.fingerprint and not was_set_back:
+            return sent.sent_s
+        return None
+
+    def _make_ping(
+        self, peer: Peer, lag_ms: int, now: Now, until_ms: int = 0, *, is_query: bool = False
+    ) -> Ping:
         lower_age_ms, upper_age_ms = self._reconciliation.window_ages_ms(peer)
         if self._unsent.is_pending_before(now.wall_ms - lower_age_ms, now.wall_ms):
             lower_age_ms = now.wall_ms - self._unsent.first_ms
@@ -110,8 +148,8 @@ class Pings:
             upper_age_ms = min(upper_age_ms, max(now.wall_ms - until_ms, 0))
         peer.ping_seq += 1
         window_ms = (now.wall_ms - lower_age_ms, now.wall_ms - upper_age_ms)
-        peer.open_pings.append(OpenPing(peer.ping_seq, now.s, window_ms))
         fingerprint = self._reconciliation.fingerprint(peer, *window_ms)
+        peer.open_pings.append(OpenPing(peer.ping_seq, now.s, window_ms, fingerprint, is_query))
         held = len(self._holdings)
         rtt_us = int((peer.rtt_ms or 0.0) * 1000)
         return Ping(
@@ -124,20 +162,26 @@ class Pings:
             fingerprint=fingerprint,
             rtt_us=rtt_us,
             topology=self._link_state.checksum,
+            is_query=is_query,
         )
 
-    def _compare(self, node_id: bytes, same: bool, window_ms: tuple[int, int], now: Now) -> list[Effect]:
+    def _plan_next(self, node_id: bytes) -> None:
         peer = self._membership.peers[node_id]
         peer.quiet_s = self._membership.quiet_s
         self._deadlines_s[node_id] = peer.deadline_s
         self.deadline_s = min(self._deadlines_s.values())
-        refusal = clock_refusal(peer.offset_ms)
-        if refusal is not None:
-            return [CloseLink(node_id, *refusal)]
-        self._unsent.compared(*window_ms, now.wall_ms, agrees=same)
-        peer.in_sync = same
-        if same:
-            peer.synced_s = now.s
+
+    def _conclude(
+        self, node_id: bytes, window_ms: tuple[int, int], agreed_s: float | None, now: Now
+    ) -> list[Effect]:
+        """Act on the result of a comparison. `agreed_s` is None if the fingerprints differ."""
+        peer = self._membership.peers[node_id]
+        self._unsent.compared(*window_ms, now.wall_ms, agrees=agreed_s is not None)
+        if window_ms[0] >= window_ms[1]:
+            return []
+        peer.in_sync = agreed_s is not None
+        if agreed_s is not None:
+            peer.synced_s = max(agreed_s, peer.synced_s or agreed_s)
             self._reconciliation.equals(node_id)
             return []
         ours = (len(self._holdings), self._membership.node_id) < (peer.records, node_id)
@@ -153,6 +197,5 @@ def _note_round_trip(peer: Peer, rtt_s: float) -> None:
 def _note_status(peer: Peer, message: Ping | Pong, now: Now) -> None:
     peer.lag_ms = message.lag_ms
     peer.records = message.records
-    peer.clock_ms = message.wall_ms
     peer.least_offset_ms = message.wall_ms - now.wall_ms
     peer.offset_ms = max(peer.offset_ms, peer.least_offset_ms)

@@ -76,6 +76,8 @@ class OpenPing(NamedTuple):
     seq: int
     sent_s: float
     window_ms: tuple[int, int]  # the span of time in which it compares the records
+    fingerprint: bytes  # of this node's records when it was sent
+    is_query: bool  # see `Ping.is_query`
 
 
 @dataclass(slots=True)

@@ -138,7 +138,7 @@ class Bye(msgspec.Struct, frozen=True, array_like=True):
     clock: ClockClaim | None = None
 
 
-class Ping(msgspec.Struct, frozen=True, array_like=True):
+class Ping(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """Probe the peer, and compare clocks and fingerprints."""
 
     seq: Count  # the answer repeats this number
@@ -150,6 +150,9 @@ class Ping(msgspec.Struct, frozen=True, array_like=True):
     fingerprint: Fingerprint
     rtt_us: Count = 0  # the last round trip time in microseconds, or 0
     topology: Count = 0  # the checksum of the sender's `Links` entries, or 0
+    # The sender only wants to know whether its latest posts have arrived. The window includes records that
+    # may be in flight, so the receiver concludes nothing from it.
+    is_query: bool = False
 
 
 class Pong(msgspec.Struct, frozen=True, array_like=True):

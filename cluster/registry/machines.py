@@ -171,6 +171,11 @@ class Machines:
         watched = [value for value in self._values.values() if value.down_after_ms]
         return 0 < len(watched) < len(self._values)
 
+    @property
+    def is_laptop(self) -> bool:
+        """Whether this member can be away, because it is not watched while others are."""
+        return self.own is not None and not self.own.down_after_ms and self.has_laptops
+
     def addresses(self) -> dict[str, str]:
         """Return the names of the other members by their addresses. Nothing if this node is no member."""
         if not self.own_id:

@@ -5,10 +5,12 @@ from collections.abc import Sequence
 from functools import reduce
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
-from cluster.protocol.engine_io import LinkUp
+from cluster.protocol.engine_io import LinkUp, MessageReceived, RecordsPosted
 from cluster.protocol.items import Items
+from cluster.protocol.messages import Pong
 from cluster.sync import negentropy, reconciliation
 from cluster.sync.catch_up import CatchUp
 from cluster.sync.reconciliation import Reconciliation
@@ -82,6 +84,37 @@ def own_ttls_never_compared(patch):
 
 def wide_margin_on_every_link(patch):
     patch.setattr(reconciliation, "MARGIN_S", reconciliation.WIDE_MARGIN_MS / 1000)
+
+
+def retraction_excuses_any_difference(patch):
+    """Take a pong for an agreement whenever this node has retracted a record since its ping."""
+    handle = Engine.handle
+    retracted_s = {}
+
+    def excuse(self, event, now):
+        if isinstance(event, RecordsPosted) and event.lost:
+            retracted_s[self] = now.s
+        if isinstance(event, MessageReceived) and isinstance(event.message, Pong):
+            sent = self.membership.peers[event.peer].open_pings[0]
+            if retracted_s.get(self, 0) > sent.sent_s:
+                event = replace(event, message=replace(event.message, fingerprint=sent.fingerprint))
+        return handle(self, event, now)
+
+    patch.setattr(Engine, "handle", excuse)
+
+
+def agreement_dates_from_the_pong(patch):
+    handle = Engine.handle
+
+    def date_now(self, event, now):
+        effects = handle(self, event, now)
+        if isinstance(event, MessageReceived) and isinstance(event.message, Pong):
+            peer = self.membership.peers[event.peer]
+            if peer.in_sync:
+                peer.synced_s = now.s
+        return effects
+
+    patch.setattr(Engine, "handle", date_now)
 
 
 def no_repair(patch: pytest.MonkeyPatch) -> None:
@@ -165,6 +198,27 @@ BUGS = (
         own_ttls_never_compared,
         case(agreement.test_the_next_ping_finds_a_settled_record_missing, 60),
         "false agreement",
+    ),
+    Bug(
+        "a retraction that excuses a lost record",
+        "a node that keeps retracting agrees with a peer that lacks a record",
+        retraction_excuses_any_difference,
+        case(agreement.test_a_ping_finds_one_loss_beside_steady_retractions, "record"),
+        "false agreement",
+    ),
+    Bug(
+        "a retraction that excuses a lost tombstone",
+        "a node that keeps retracting agrees with a peer that still lists a retracted record",
+        retraction_excuses_any_difference,
+        case(agreement.test_a_ping_finds_one_loss_beside_steady_retractions, "tombstone"),
+        "false agreement",
+    ),
+    Bug(
+        "an agreement that dates from the pong",
+        "the warning of a damaged row ends with a comparison from before the damage",
+        agreement_dates_from_the_pong,
+        case(agreement.test_an_agreement_on_what_a_node_no_longer_holds_dates_from_the_ping),
+        "wrong date",
     ),
     Bug(
         "the wide margin on every link",

@@ -44,7 +44,7 @@ def summary(node):
 
 @pytest.fixture
 def pair(request, tmp_path):
-    """The parameter is the server's `--down-after`."""
+    """The parameter is the `--down-after` of the server and of the shop."""
     key = tmp_path / "cluster.key"
     key.touch(0o600)
     key.write_text(ClusterKey(bytes(SECRET_BYTES)).line)
@@ -55,7 +55,9 @@ def pair(request, tmp_path):
         c.constants["dayfly.running.serve.NODE_STOP_S"] = 60.0
         server, shop = (
             c.add("--name", name, "--data-dir", str(tmp_path / name), "--down-after", down_after)
-            for name, down_after in (("server", getattr(request, "param", "1h")), ("shop", "1h"))
+            for name, down_after in zip(
+                ("server", "shop"), getattr(request, "param", ("1h", "1h")), strict=True
+            )
         )
         c.wait_linked()
         wait_until(lambda: any(peer["member"] for peer in shop.peers), "the shop knows the other member")
@@ -77,7 +79,7 @@ def test_a_post_on_a_silent_link_is_told_after_a_crash_until_it_is_dismissed(pai
     assert LOST not in summary(shop)
 
 
-@pytest.mark.parametrize("pair", ["off"], indirect=True)
+@pytest.mark.parametrize("pair", [("off", "1h")], indirect=True)
 def test_the_only_watched_member_tells_just_its_log(pair, tmp_path):
     server, shop = pair
     server.kill()
@@ -95,6 +97,19 @@ def test_a_shop_that_closes_right_after_its_last_sale_has_lost_nothing(pair):
     stop(shop)
     start_after_the_weekend(shop)
     assert LOST not in summary(shop)
+
+
+@pytest.mark.parametrize("pair", [("1h", "off")], indirect=True)
+def test_a_laptop_learns_without_an_ordinary_ping_that_its_post_has_arrived(pair, tmp_path):
+    for node in pair:
+        node.kill()
+        node.constants["cluster.sync.reconciliation.STABLE_AGE_MS"] = 3_600_000
+        node.start()
+    _, laptop = pair
+    wait_until(lambda: laptop.answers and any(peer["member"] for peer in laptop.peers), "both are linked")
+    laptop.post("see you on Monday")
+    path = tmp_path / "shop/unsent.json"
+    wait_until(lambda: read_note(path, wall_ms=1) == UnsentNote(), "the post is no longer pending")
 
 
 def test_the_first_format_of_the_note_opens():

@@ -9,7 +9,8 @@ from cluster.engine.engine import EngineConfig
 from cluster.engine.readiness import ALONE_GRACE_S
 from cluster.protocol.codec import FrameReader, wire_record
 from cluster.protocol.engine_io import LinkDown
-from cluster.protocol.messages import Reconciled
+from cluster.protocol.messages import Ping, Reconciled
+from cluster.sync.negentropy import fingerprint
 from storage import StoreLimits
 from tests.fakes.mesh import Mesh, MeshLink, MeshNode
 
@@ -250,6 +251,21 @@ def test_a_full_node_says_that_it_could_not_catch_up():
 
     assert wait_ready(mesh, node) < 1
     assert "full" in node.unfinished[old.address]
+
+
+def test_the_last_ping_of_a_node_that_stops_is_no_agreement():
+    """Its window is empty. Gaps, incomplete answers and a journal's warning end only with an agreement."""
+    mesh, old = with_an_old_node()
+    mesh.run(5)
+    node = mesh.add(2, join=(old.address,), limits=StoreLimits(RECORDS // 2))
+    wait_ready(mesh, node)
+    mesh.run(10)
+    peer = node.engine.membership.peers[old.node_id]
+    nothing = fingerprint(old.window(0, 0), 0, 0)
+
+    node.take(old.node_id, node.links[old.node_id], Ping(0, old.now().wall_ms, 0, RECORDS, 0, 0, nothing))
+    assert (peer.in_sync, peer.synced_s) == (False, None)
+    assert node.engine.gaps
 
 
 @pytest.fixture

@@ -63,6 +63,12 @@ class SiteHost(Host):
             self.world.posted[record.digest] = (record, self.world.now_s)
         return stored
 
+    def retract_unannounced(self, id):
+        """Store a tombstone without telling the engine, and return it."""
+        tombstone = self.admission.retract(id, None, self.now().wall_ms).record
+        self.world.posted[tombstone.digest] = (tombstone, self.world.now_s)
+        return tombstone
+
     def _carry_out(self, effect):
         if isinstance(effect, io.CloseLink):
             other_end = self.links[effect.peer].peer_end

@@ -6,7 +6,7 @@ from cluster.membership.peers import PING_BUSY_S
 from node.admission import PostedRecord
 from tests.sim.checks import sync_rounds
 from tests.sim.thin.sites import Sites
-from tests.sim.thin.steady import IN_SYNC_SHARE_MIN, in_sync_share, stream
+from tests.sim.thin.steady import IN_SYNC_SHARE_MIN, ORDER_S, in_sync_share, retractions, stream
 
 
 def linked(link, *, offsets_ms=(0, 0), ttl_s=86_400, old_site=None):
@@ -31,6 +31,79 @@ def test_nodes_that_differ_only_by_records_in_flight_agree(link, per_s, sides):
 
     assert in_sync_share(shop, 40) >= IN_SYNC_SHARE_MIN
     assert sync_rounds(sites.world) == 0
+
+
+def test_a_node_agrees_beside_its_own_retractions():
+    sites, _, shop = linked((256, 700, 1))
+    retractions(sites, shop, 2)
+    sites.world.run(ORDER_S)
+
+    assert in_sync_share(shop, 40) >= IN_SYNC_SHARE_MIN
+
+
+def test_a_relay_agrees_beside_a_stream_from_a_slow_clock():
+    sites, vps, _ = linked((2000, 150, 1))
+    kiosk = sites.start("kiosk", -3_000)
+    sites.await_links(20)
+    stream(sites, kiosk, 10, 60)
+    sites.world.run(10)
+
+    assert in_sync_share(vps, 30) >= IN_SYNC_SHARE_MIN
+
+
+def test_a_node_agrees_beside_more_young_records_than_it_searches(monkeypatch):
+    monkeypatch.setattr("storage.memory.store.SEARCHED_RECORDS_MAX", 200)
+    sites, _, shop = linked((2000, 150, 1), offsets_ms=(0, 40_000))
+    stream(sites, shop, 20, 3_600)
+    sites.world.run(15)
+
+    assert in_sync_share(shop, 20) >= IN_SYNC_SHARE_MIN
+
+
+@pytest.mark.parametrize("lost", ["record", "tombstone"])
+def test_a_ping_finds_one_loss_beside_steady_retractions(lost):
+    sites, vps, shop = linked((256, 700, 1))
+    shop.post([PostedRecord("text", "retracted")])
+    retractions(sites, shop, 3)
+    sites.world.run(ORDER_S + 5)
+    if lost == "record":
+        (record,) = shop.store_unannounced([PostedRecord("text", "lost")])
+    else:
+        record = shop.retract_unannounced("retracted")
+    settled_s = sites.world.now_s + 2.1
+    link = shop.engine.membership.peers[vps.node_id]
+
+    def has_arrived():
+        assert vps.has(record.digest) or link.synced_s < settled_s, "false agreement"
+        return vps.has(record.digest)
+
+    assert sites.world.run_until(has_arrived, 30)
+
+
+def test_an_agreement_on_what_a_node_no_longer_holds_dates_from_the_ping():
+    """A later date could end the warning of a row that was damaged while the ping was on its way."""
+    sites, vps, shop = linked((256, 700, 1))
+    shop.post([PostedRecord("text", "order")])
+    stream(sites, shop, 2, None)
+    sites.world.run(5)
+    link = shop.engine.membership.peers[vps.node_id]
+    assert sites.world.run_until(lambda: not link.open_pings, PING_BUSY_S)
+    assert sites.world.run_until(lambda: link.open_pings, PING_BUSY_S)
+    sent_s = sites.world.now_s
+
+    shop.retract_unannounced("order")
+    assert sites.world.run_until(lambda: not link.open_pings, 2)
+    assert link.synced_s == sent_s, "wrong date"
+
+
+def test_nodes_whose_pings_compare_nothing_neither_agree_nor_fall_behind():
+    sites, vps, shop = linked((2000, 20, 1), offsets_ms=(0, 40_000), ttl_s=30)
+    sites.world.run(20)
+
+    for host in (vps, shop):
+        (link,) = host.engine.membership.peers.values()
+        assert (link.in_sync, link.synced_s) == (None, None)
+        assert not host.engine.contacts(host.now()).peers[0].can_agree
 
 
 @pytest.mark.parametrize("ttl_s", [None, 3_600, 60, 15])

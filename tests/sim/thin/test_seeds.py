@@ -30,6 +30,6 @@ def test_few_records_come_twice_and_an_urgent_one_waits_for_one_write(seed):
     CostRun(seed).run()
 
 
-@pytest.mark.parametrize("seed", seeds(4, quick=0))
+@pytest.mark.parametrize("seed", seeds(6, quick=0))
 def test_a_calm_link_agrees_beside_a_stream_and_nobody_tells_of_a_loss(seed):
     SteadyRun(seed).run()
