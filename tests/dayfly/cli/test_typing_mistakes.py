@@ -36,8 +36,7 @@ from tests.processes import wait_until
         ("post --prefix /alerts/ x", 0, "--prefix alerts/"),
         ("list --prefix 'alerts/ b/'", 0, "--prefix alerts/ --prefix b/"),
         ("post --prefix a/ --prefix=b/ x", 0, "give it once"),
-        ("post --node 127.0.0.1:1 x --node=127.0.0.1:2", 3, "--node URL,URL"),
-        ("watch --node 127.0.0.1:1 --name home/", 3, "--prefix home/"),
+        ("watch --name home/ -- no-such-program", 2, "--prefix home/"),
         ("watch home/temp", 2, "--name home/temp to see only the records of that name"),
         ("post --tag a, b hello", 0, "--tag a,b"),
         ("post \N{EM DASH}ttl 10m hello", 0, "--ttl"),
@@ -60,6 +59,12 @@ def test_a_mistyped_option_of_watch_is_not_taken_for_a_program(run, line, words)
     done = run("watch", *line.split())
     assert done.code == 2
     assert all(word in done.err for word in ["No such option", *words])
+
+
+def test_a_repeated_node_gets_a_warning(node, run):
+    done = run("post", "--node", str(node.port), "x", f"--node={node.url}")
+    assert done.code == 0
+    assert "only the last --node counts in this command; for several nodes, write --node URL,URL" in done.err
 
 
 def test_a_split_time_keeps_its_meaning(run, client):

@@ -161,8 +161,7 @@ async def test_listings_and_the_async_client_select_the_union(client):
             assert [(await watch.next(30)).raw for _ in range(2)] == ["b/1", "c/2"]
 
 
-def test_a_selection_that_cannot_work_is_refused_before_a_request():
-    client = Client("127.0.0.1:1")
+def test_a_selection_that_cannot_work_is_refused(client):
     for selection in ({"prefix": []}, {"names": []}, {"names": [""]}):
         with pytest.raises(BadOption, match="empty"):
             client.watch(**selection)
