@@ -129,7 +129,7 @@ def _still_running(setup: "Setup") -> list[str]:
         if not node.guarded:
             lines += [" " * 13 + "It is still open: whoever reaches it can read and post."]
         elif not node.private:
-            lines += [" " * 13 + "It is not private, so it may still be open."]
+            lines += [" " * 13 + "It runs without --private, so it may still be open."]
     if lines or setup.earlier is not None:  # The node of another user, such as a service, is not listed.
         lines += ["A node that runs keeps its earlier settings until you restart it."]
     return lines
