@@ -22,7 +22,7 @@ class Step(Enum):
 class Patience(IntEnum):
     """What a caller waits for when no node serves it. Each level includes those before it."""
 
-    STARTUP = auto()  # a node that still copies the records of its peers
+    STARTUP = auto()  # a node that still copies the records of its peers, or is too busy for a read
     RATE_LIMIT = auto()
     OUTAGE = auto()  # a node that restarts, is overloaded or cannot be reached
     ENDLESS = auto()  # trouble that may need a person, such as a full disk
@@ -35,6 +35,7 @@ def decide(
     has_next: bool,
     may_repeat: bool = True,
     is_file: bool = False,
+    is_read: bool = False,
     has_waited: bool = False,
 ) -> Step:
     """Return what to do after a node has failed with `error`.
@@ -43,6 +44,7 @@ def decide(
         has_next: whether another node can be asked now.
         may_repeat: False if the request was sent, and would take effect twice if it were sent again.
         is_file: whether the request belongs to an upload or a download.
+        is_read: whether it is a GET.
         has_waited: whether the caller has already waited for this request.
     """
     may_have_run = isinstance(error, NodeUnreachable) or error.is_uncertain
@@ -50,7 +52,7 @@ def decide(
         return Step.RAISE
     if has_next and _concerns_one_node(error, is_file):
         return Step.NEXT
-    needed = _patience_needed(error, is_file)
+    needed = Patience.STARTUP if is_read and is_busy(error) else _patience_needed(error, is_file)
     if needed is not None and patience >= needed:
         return Step.WAIT
     # A node that starts has its port a moment before the file with its new token. Only the wait for an
@@ -65,6 +67,11 @@ def pause_s(errors: Iterable[RequestError], usual_s: float = PAUSE_S) -> float:
     """Return the time until one of the nodes that failed with `errors` may be asked again."""
     asked = [error.pause_s if isinstance(error, NodeRefused) else 0.0 for error in errors]
     return min(each or usual_s for each in asked)
+
+
+def is_busy(error: RequestError) -> bool:
+    """Return whether the node has no room for the request at the moment, as beside many slow readers."""
+    return isinstance(error, NodeRefused) and error.code == "busy"
 
 
 def is_node_unwell(refused: NodeRefused) -> bool:

@@ -27,7 +27,7 @@ from node.client.exchange import Repeat as Repeat
 from node.client.exchange import Request as Request
 from node.client.health import NodeHealth, State
 from node.client.log import log_warning
-from node.client.policy import Patience, RequestError, Step, decide, pause_s
+from node.client.policy import Patience, RequestError, Step, decide, is_busy, pause_s
 from node.client.pool import ConnectionPool
 from node.client.request import PAUSE_S, NodeAddress, NodeResponse, NodeSilent
 from node.http_client.errors import NodeRefused, NodeUnreachable
@@ -95,7 +95,7 @@ class Transport:
                 response = self._ask_each(addresses, request, timeout_s, in_order, stack, errors)
                 if response is not None:
                     break
-                wait_s = _wait_after_round_s([error for _, error in errors], request.patience)
+                wait_s = _wait_after_round_s([error for _, error in errors], request)
                 if time.monotonic() + wait_s >= deadline_s:
                     raise _combined(errors)
                 sleep(wait_s)
@@ -128,6 +128,8 @@ class Transport:
                     may_repeat = request.repeat is not Repeat.NEVER or not exchange.was_sent
                     if decide(error, request.patience, has_next=True, may_repeat=may_repeat) is Step.NEXT:
                         errors.append((address.label, error))
+                        if in_order and is_busy(error):
+                            return None  # The next node would not know the cursor.
                         tried.append(address)
                         if isinstance(error, NodeSilent) and not isinstance(error, NodeLost):
                             tried += self._failed_aliases(address, addresses)
@@ -233,11 +235,16 @@ def _receive(response: NodeResponse, request: Request, timeout_s: float) -> None
     response.wait_patiently(timeout_s)
 
 
-def _wait_after_round_s(errors: Sequence[RequestError], patience: Patience) -> float:
+def _wait_after_round_s(errors: Sequence[RequestError], request: Request) -> float:
     """Return the pause before all nodes are asked again, or infinity if that is of no use."""
     if isinstance(errors[-1], NodeLost) and not any(isinstance(error, NodeRefused) for error in errors):
         return PAUSE_S  # A node that had failed earlier in this round has answered a probe since.
-    passing = [error for error in errors if decide(error, patience, has_next=False) is Step.WAIT]
+    is_read = request.method == "GET"
+    passing = [
+        error
+        for error in errors
+        if decide(error, request.patience, has_next=False, is_read=is_read) is Step.WAIT
+    ]
     return pause_s(passing) if passing else math.inf
 
 

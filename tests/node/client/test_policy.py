@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from node.client import Client, NodeRefused, NodeUnreachable
+from node.client import Client, NodeRefused, NodeUnreachable, exchange
 from node.client.policy import Patience, Step, decide
 from node.client.request import CertificateChanged
 from tests.api.nodes import lone_node
@@ -57,6 +57,31 @@ def test_all_calls_pass_a_proxy_in_trouble(node, status):
             proxy.requests.clear()
             assert call(Client(proxy.url, node.url)).id.endswith(f"/{status}")
             assert proxy.requests
+
+
+@pytest.mark.usefixtures("patient_probes")
+def test_a_listing_repeats_a_page_on_its_busy_node(node, monkeypatch):
+    """The second address stands for a node that would not know the cursor."""
+    monkeypatch.setattr("node.client.listing.LISTING_LIMIT", 1)
+    ids = [node.post("x", f"busy/{number}")["id"] for number in range(3)]
+    refusals = iter([False, True, True, False, True, False])
+
+    def send(address, *request, send=exchange.send_unchecked):
+        if "/v1/records?" in str(request) and next(refusals):
+            raise NodeRefused(503, "busy", "try again soon")
+        return send(address, *request)
+
+    monkeypatch.setattr(exchange, "send_unchecked", send)
+    with mock_node() as other:
+        pages = Client(node.url, other.url).pages(prefix="busy/")
+        assert [record.id for page in pages for record in page.records] == ids
+        assert other.requests == []
+
+
+def test_only_a_read_waits_for_a_busy_node():
+    busy = NodeRefused(503, "busy")
+    assert decide(busy, Patience.STARTUP, has_next=False, is_read=True) is Step.WAIT
+    assert decide(busy, Patience.STARTUP, has_next=False) is Step.RAISE
 
 
 @pytest.mark.heavy

@@ -27,6 +27,8 @@ const TYPING_MS = 300;
 /** The shortest time between two announcements to screen readers. */
 const SAY_MS = 5000;
 const TICK_MS = 1000;
+/** The pause before a page is requested again from a busy node. */
+const BUSY_MS = 1000;
 /** The bar that shows a record's remaining time is animated only up to this TTL. */
 const ANIMATED_TTL_MS = 300_000;
 
@@ -204,6 +206,7 @@ export class Feed {
       const page = await answer.json();
       if (this.request !== request) return; // the list was loaded again meanwhile
       why = answer.ok ? this.#append(page) : page.detail;
+      if (page.code === "busy") setTimeout(() => this.#load(), BUSY_MS);
     } catch {
       why = "The node did not answer.";
     }
