@@ -14,6 +14,7 @@ from api.access.grant import ALL, Need, Prefixes, current_grant, needs
 from api.access.policy import Exemption, exempt
 from api.errors import Problem
 from api.http.body import ListResponse
+from api.http.held_answer import current_answer
 from api.http.reply import LISTED, Reply, listing_headers, not_modified
 from api.legacy_errors import LEGACY_JSON, OriginalAnswer
 from api.openapi.declare import JSON, NOT_MODIFIED, RECORD, ResponseDoc, operation
@@ -172,14 +173,21 @@ def _as_posted(sent: OriginalRecord) -> PostedRecord:
 async def encode_listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> AsyncGenerator[bytes]:
     """Yield the body of `/listAllRecentData`, one send at a time."""
     opening = b'{"data_list":['
-    before, after, separator = None, b"", b""
-    unsent = b""
-    while after != before:
-        before = after
+    after, separator, unsent = b"", b"", b""
+    held, is_done = current_answer(), False
+    while not is_done:
         # One client after the other, so that other tasks can run in between.
         async with lock:  # released before the piece is sent, as a slow client may take long
-            piece, after = encode_piece(node, before, allowed, LISTING_PIECE_BYTES - len(unsent))
-        if opening:  # Only now, so that an unreadable disk gives an error status.
+            piece, next_key = encode_piece(node, after, allowed, LISTING_PIECE_BYTES - len(unsent))
+        if not held.resize(len(unsent) + len(separator) + len(piece)):
+            del piece
+            if unsent:  # Nothing may stay in memory during the wait.
+                yield unsent
+                unsent = b""
+            await held.wait_or_refuse()
+            continue
+        is_done, after = next_key == after, next_key
+        if opening:  # Only now, so that an unreadable disk or a lack of room gives an error status.
             yield opening
             opening = b""
         if piece:

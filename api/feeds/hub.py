@@ -23,12 +23,12 @@ from api.feeds.cursor import START_DIGITS, Position, parse_before, parse_since
 from api.feeds.encodings import Encoding
 from api.feeds.fanout import Fanout
 from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES, ChunkCache, Feed, Prefix
-from api.feeds.outgoing import Outgoing
 from api.feeds.reader import Reader as Reader
 from api.feeds.resume import CHECKPOINT_EVERY_S, Checkpoints
 from api.feeds.statistics import FeedStatistics as FeedStatistics
 from api.feeds.watches import WatchIndex
 from api.http.limits import HttpLimits
+from api.http.outgoing import Outgoing
 from api.http.state import CURRENT_SLOT
 from eventbus import (
     Event,

@@ -17,11 +17,11 @@ import trio
 
 from api.feeds.fanout import Fanout
 from api.feeds.feed import Chunk, Feed, Prefix
-from api.feeds.outgoing import SMALL_BYTES_MAX, Outgoing
 from api.feeds.resume import Checkpoints
 from api.feeds.statistics import FeedStatistics
 from api.feeds.watches import Watch, WatchIndex
 from api.http.exchange import SendNow
+from api.http.outgoing import SMALL_BYTES_MAX, Outgoing
 from eventbus import Wakeup
 
 # The other kinds send records only.

@@ -7,7 +7,8 @@ whose client leaves during the end of the response; and it does not bound the me
 Only uploads read their bodies themselves (api/apps/files/bodies.py). A post to an ntfy topic may be a text or
 a file, so it is read like any other until it proves too long or too slow, and the view reads the rest.
 
-A large answer to a read takes a place in `ServerState.large_answers` while it is sent, or becomes 503.
+While a large answer to a read is sent, it takes a place in `ServerState.large_answers`, and its bytes are
+counted (api/http/held_answer.py). If there is no room for either, it becomes 503.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterable, Callable
@@ -24,6 +25,7 @@ from werkzeug.wrappers import Response as WerkzeugResponse
 from api.errors import Problem, unreadable
 from api.http.exchange import CUT, FLUSH, Exchange, SendNow
 from api.http.heads import is_ping, is_upload, may_be_attachment
+from api.http.held_answer import HeldAnswer, holding_answer, no_room
 from api.http.limits import SMALL_ANSWER_BYTES_MAX
 from api.http.reply import Reply
 from api.http.state import CURRENT_SLOT
@@ -66,11 +68,17 @@ class ListResponse(Response):
 
     If the first piece cannot be read, the client gets an error status. If a later one cannot, it gets the
     error's body as a last line, and the response breaks off, so that it cannot be taken for a whole list.
+
+    `pieces` must count each piece with `current_answer`, because only the generator can make one again.
     """
 
     def __init__(self, headers: dict[str, str], pieces: AsyncGenerator[bytes]) -> None:
         super().__init__(None, 200, headers)
         self.pieces = pieces
+
+
+class SharedResponse(Response):
+    """A response whose body stays in memory anyway, so that its readers need no room for it."""
 
 
 class LeanHTTP(TrioASGIHTTPConnection):
@@ -82,8 +90,11 @@ class LeanHTTP(TrioASGIHTTPConnection):
     # Gives back what `_take_place` has taken.
     _place: ExitStack
 
+    _held: HeldAnswer
+
     async def __call__(self, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
-        with ExitStack() as self._place:
+        outgoing = Exchange.of(self.scope).state.outgoing
+        with ExitStack() as self._place, holding_answer(outgoing, client_address(self.scope)) as self._held:
             await self._respond(receive, send)
 
     async def _respond(self, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
@@ -93,9 +104,13 @@ class LeanHTTP(TrioASGIHTTPConnection):
             answer = await self._answer(receive, send)
             if answer is not None and (answer.content_length or 0) > SMALL_ANSWER_BYTES_MAX:
                 self._take_place()
+                if not isinstance(answer, LiveResponse | SharedResponse):
+                    self._hold_bytes(answer.content_length or 0)
             if isinstance(answer, LiveResponse) and self.scope["method"] != "HEAD":
                 live = answer.begin(Exchange.of(self.scope).send_now)
         except Problem as problem:
+            self._place.close()
+            self._held.resize(0)
             answer = Exchange.of(self.scope).state.refuse(problem, self.scope["path"])
         finally:  # before the response is sent, as a slow client may take long to read it
             Exchange.of(self.scope).state.release_body(self._body_bytes, client_address(self.scope))
@@ -127,17 +142,26 @@ class LeanHTTP(TrioASGIHTTPConnection):
     def _take_place(self) -> None:
         """Count a large answer until it is sent. Raises Problem if there are too many.
 
-        A write has had its effect, so its answer is never refused. A subscriber has a place of its own.
+        A subscriber has a place of its own.
         """
-        state, method, slot = Exchange.of(self.scope).state, self.scope["method"], CURRENT_SLOT.get()
-        is_write = state.access.policies.of(method, self.scope["path"]).writes
-        if is_write or method == "HEAD" or slot.subscriber is not None:
+        state, slot = Exchange.of(self.scope).state, CURRENT_SLOT.get()
+        if not self._may_be_refused() or slot.subscriber is not None:
             return
         try:
             self._place.enter_context(state.large_answers.hold(client_address(self.scope)))
         except Problem:
             slot.repeats_requests = True  # Otherwise refused readers would keep the remaining places.
             raise
+
+    def _hold_bytes(self, size: int) -> None:
+        """Count the bytes of a large answer until it is sent. Raises Problem if there is no room."""
+        if self._may_be_refused() and not self._held.resize(size):
+            raise no_room()
+
+    def _may_be_refused(self) -> bool:
+        """A write has had its effect, so its answer is never refused. The answer to HEAD has no body."""
+        method, policies = self.scope["method"], Exchange.of(self.scope).state.access.policies
+        return method != "HEAD" and not policies.of(method, self.scope["path"]).writes
 
     async def _read_body(self, receive: ASGIReceiveCallable) -> bytes | None:
         """Return None after a disconnect. Raises Problem if the body is too large or too slow.
@@ -210,23 +234,24 @@ class LeanHTTP(TrioASGIHTTPConnection):
 
     async def _send_list(self, send: ASGISendCallable, response: ListResponse) -> None:
         exchange = Exchange.of(self.scope)
-        has_begun = False
+        self._held.copies = 2  # h11 copies each piece, to frame it as a chunk
         try:
             async with aclosing(response.pieces) as pieces:
                 piece: bytes | None = await self._start_of_list(pieces)
                 await _send_head(send, response)
-                has_begun = True
+                self._held.has_begun = True
                 while piece is not None:
                     await _send_piece(send, piece)
                     # Otherwise the node could spend 0.2 s of CPU time on a list of 100,000 records that
                     # nobody reads.
                     if exchange.is_over():
                         return
+                    del piece  # It is no longer counted if the next piece waits for room.
                     piece = await anext(pieces, None)
         except (StoreUnreadable, Problem) as error:
             problem = error if isinstance(error, Problem) else unreadable(error)
             refusal = exchange.state.refuse(problem, self.scope["path"])
-            if has_begun:
+            if self._held.has_begun:
                 await _send_piece(send, refusal.body)
             else:
                 await refusal.send_to(send)

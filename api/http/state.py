@@ -17,6 +17,7 @@ from api.access.proxies import Sender
 from api.access.rules import Access
 from api.errors import Problem
 from api.http.limits import HttpLimits
+from api.http.outgoing import Outgoing
 from api.http.reply import FastTopics, Handler, Reply
 from api.http.waiting import TOTAL, WaitingRoom
 from api.statistics import ServerStatistics
@@ -56,6 +57,7 @@ class ServerState:
         idle: the connections between two requests, which a shutdown closes.
         kept: servers that share `statistics` count their connections together, so they must share this too.
         large_answers: the answers above `SMALL_ANSWER_BYTES_MAX` that are being sent to readers.
+        outgoing: the bytes of those answers.
         config, context: what hypercorn's classes need.
     """
 
@@ -97,6 +99,7 @@ class ServerState:
         places = min(limits.connections_max, limits.requests_max or limits.connections_max)
         most = max(places * 15 // 16, 1)
         self.large_answers = Pool("large answers at once", most, most)
+        self.outgoing = Outgoing()
         self.config = _hypercorn_config(limits)
         # `context.terminated` is set when the server stops.
         self.context = WorkerContext(None)

@@ -1,6 +1,6 @@
 """`GET /v1/records`: pages of JSON or streamed NDJSON, with long polling. The list of files shares this code.
 
-`lock` is the one of `Selection.records`.
+`lock` is the one of `Selection.piece`.
 """
 
 from collections.abc import AsyncGenerator, Callable
@@ -17,9 +17,11 @@ from api.errors import Problem
 from api.feeds.cursor import BEFORE_PARAMETER, SINCE_PARAMETER, Position, make_cursor
 from api.feeds.encodings import RecordView, record_view
 from api.feeds.hub import Feeds
-from api.http.body import ListResponse, client_address, watching
+from api.http.body import ListResponse, watching
+from api.http.held_answer import current_answer, no_room
+from api.http.outgoing import SMALL_BYTES_MAX
 from api.http.params import PREFIX_OF_IDS, WAIT_FOR_RECORDS, Query, parse_limit, parse_wait_s
-from api.http.reply import LISTED, json_response, listing_headers, not_modified
+from api.http.reply import LISTED, listing_headers, not_modified
 from api.openapi.declare import JSON, NDJSON, NOT_MODIFIED, TEXT, Parameter, ResponseDoc, operation
 from api.routes.catching_up import PREFER, require_ready_if_preferred
 from api.routes.selection import Selection
@@ -30,7 +32,7 @@ from validator import Record
 PAGE_RECORDS_DEFAULT = 100
 PAGE_RECORDS_MAX = 1000
 
-# A page stays in memory until it is read, and 480 clients may not read.
+# Of the records of a page, as JSON. A larger record gets a page of its own.
 PAGE_BYTES_MAX = 1024 * 1024
 
 # NDJSON is streamed, so it needs no real limit.
@@ -39,7 +41,10 @@ NDJSON_RECORDS_MAX = 10**9 - 1
 # Searching 2,400 characters for 1,000 can take 0.5 ms (measured).
 SEARCH_CHARS_MAX = 256
 
-PIECE_BYTES = 64 * 1024
+# A piece of NDJSON ends past this size. Most are smaller, because they end with a piece of the `Selection`.
+PIECE_BYTES = 256 * 1024
+
+_encode = msgspec.json.Encoder().encode
 
 _LIMITS = {JSON: (PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX), NDJSON: (NDJSON_RECORDS_MAX, NDJSON_RECORDS_MAX)}
 
@@ -64,20 +69,12 @@ class ListKind(NamedTuple):
 
     Attributes:
         view: takes the node, the record, its cursor and its source.
-        page: takes the fields of `PageView`.
+        page: takes the fields of `PageView`, with the items of both lists as encoded JSON.
     """
 
     view: Callable[[Core, Record, str, str], msgspec.Struct]
     page: Callable[..., msgspec.Struct]
     only_files: bool = False
-
-
-class _Page(NamedTuple):
-    views: list[msgspec.Struct]
-    next: str
-    more: bool
-    reset: bool
-    retracted: list[str]
 
 
 _LIMIT = Parameter(
@@ -145,7 +142,7 @@ async def answer_list(feeds: Feeds, lock: trio.Lock, of: ListKind) -> Response:
     elif not wait_s and (unchanged := not_modified(headers)):
         return unchanged
     if kind == JSON:
-        return json_response(of.page(*await listing.page(limit)), headers)
+        return Response(await listing.page(limit), 200, headers)
     return ListResponse(headers, listing.lines(limit))
 
 
@@ -177,52 +174,76 @@ def _headers(node: Core, position: Position, kind: str) -> dict[str, str]:
 
 
 class Listing:
+    """One request for a list. It holds room for a large answer from the moment that it begins to make one."""
+
     def __init__(self, feeds: Feeds, selection: Selection, lock: trio.Lock, of: ListKind) -> None:
         self._of = of
         self.selection = selection
         self._feeds = feeds
         self._node = feeds.node
         self._lock = lock
+        self._scope = request.scope
+        self._held = current_answer()
+        self._poll_end_s: float | None = None
 
-    async def page(self, limit: int) -> _Page:
-        position, size, more = self.selection.position, 0, False
-        records, retracted = list[msgspec.Struct](), list[str]()
-        seq = position.after_seq if position.before_seq is None else position.before_seq
+    async def page(self, limit: int) -> bytes:
+        """Return a page as JSON. Raises Problem if there is no room for it."""
+        while (body := await self._try_page(limit)) is None:
+            await self._wait_for_room()
+        return body
+
+    async def _try_page(self, limit: int) -> bytes | None:
+        """Return None as soon as the page outgrows the room."""
+        records, retracted = list[msgspec.Raw](), list[msgspec.Raw]()
+        seq, size, more = self.selection.start_seq, 0, False
         async with aclosing(self.selection.records(self._node, self._lock)) as found:
             async for next_seq, record in found:
                 if record is not None:
-                    if len(records) + len(retracted) == limit or size > PAGE_BYTES_MAX:
+                    count = len(records) + len(retracted)
+                    item = _encode(record.id if record.is_tombstone else self._view(next_seq, record))
+                    size += len(item)
+                    if count == limit or (count and size > PAGE_BYTES_MAX):
                         more = True
                         break
-                    if record.is_tombstone:
-                        retracted.append(record.id)
-                    else:
-                        records.append(self._view(next_seq, record))
-                        size += len(record.raw.encode())
+                    (retracted if record.is_tombstone else records).append(msgspec.Raw(item))
+                elif not self._held.grow(size):  # Other requests run before the next piece.
+                    return None
                 seq = next_seq
-        return _Page(records, self._cursor(seq), more, position.reset, retracted)
+        page = self._of.page(records, self._cursor(seq), more, self.selection.position.reset, retracted)
+        body = encode_line(page) + b"\n"
+        return body if self._held.resize(len(body)) else None
 
     async def lines(self, limit: int) -> AsyncGenerator[bytes]:
+        """Yield NDJSON in pieces. An empty piece lets the server notice that the client has gone."""
+        seq: int | None = self.selection.start_seq
+        while seq is not None and limit > 0:
+            piece, count, next_seq = await self._lines_after(seq, limit)
+            if self._held.resize(len(piece)):
+                yield piece
+                del piece
+                seq, limit = next_seq, limit - count
+            else:
+                del piece
+                await self._wait_for_room()
+
+    async def _lines_after(self, seq: int, limit: int) -> tuple[bytes, int, int | None]:
+        """Return a piece, the number of its lines, and the `seq` to continue from (None at the end)."""
+        found, next_seq = await self.selection.piece(self._node, self._lock, seq)
         lines: list[bytes] = []
-        count = size = 0
-        async with aclosing(self.selection.records(self._node, self._lock)) as found:
-            async for seq, record in found:
-                if record is not None:
-                    view = self._view(seq, record)
-                    lines.append(encode_line(view) + b"\n")
-                    size += len(lines[-1])
-                    count += 1
-                # An empty piece lets the server notice that the client has gone.
-                if record is None or size > PIECE_BYTES or count == limit:
-                    yield b"".join(lines)
-                    lines, size = [], 0
-                if count == limit:
-                    break
-        if lines:
-            yield b"".join(lines)
+        size = 0
+        for record_seq, record in found:
+            lines.append(encode_line(self._view(record_seq, record)) + b"\n")
+            size += len(lines[-1])
+            if len(lines) == limit or size > PIECE_BYTES:
+                next_seq = record_seq
+                break
+        return b"".join(lines), len(lines), next_seq
 
     async def wait_for_record(self, wait_s: float) -> None:
-        """Long poll: wait until there is a record to list. The list then begins with it."""
+        """Long poll: wait until there is a record to list. The list then begins with it.
+
+        From here on, the answer counts like the writes to other subscribers.
+        """
         ended = False
 
         def end(_cut: bool) -> None:
@@ -231,13 +252,15 @@ class Listing:
             ended = True
             reader.notify()
 
+        self._poll_end_s = trio.current_time() + wait_s
+        self._held.outgoing, self._held.free_bytes = self._feeds.outgoing, SMALL_BYTES_MAX
         if await self._skip():
             return
-        reader = self._feeds.open("poll", client_address(request.scope), len(self.selection.prefixes))
+        reader = self._feeds.open("poll", self._held.address, len(self.selection.prefixes))
         reader.watch(self.selection.prefixes)
         reader.notify()  # a record may have come while `_skip` let other tasks run
-        with closing(reader), trio.move_on_after(wait_s):
-            async with watching(request.scope, end):
+        with closing(reader), trio.move_on_at(self._poll_end_s):
+            async with watching(self._scope, end):
                 while not (ended or self._feeds.closing):
                     await reader.wait_for_wakeup()
                     reader.reset_wakeup()
@@ -246,11 +269,40 @@ class Listing:
 
     async def _skip(self) -> bool:
         """Advance past records that do not match. Return whether one matches."""
-        page = await self.page(0)  # always empty
-        before, position = self.selection.position, self._feeds.position(page.next)
-        position = replace(position, reset=page.reset, quiet_until=before.quiet_until)
+        seq, has_match = self.selection.start_seq, False
+        async with aclosing(self.selection.records(self._node, self._lock)) as found:
+            async for next_seq, record in found:
+                if record is not None:
+                    has_match = True
+                    break
+                seq = next_seq
+        before, position = self.selection.position, self._feeds.position(self._cursor(seq))
+        position = replace(position, reset=before.reset, quiet_until=before.quiet_until)
         self.selection = replace(self.selection, position=position)
-        return page.more
+        return has_match
+
+    async def _wait_for_room(self) -> None:
+        """Like `HeldAnswer.wait_or_refuse`, but a long poll is refused only at the end of its wait."""
+        if self._poll_end_s is None or self._held.has_begun:
+            await self._held.wait_or_refuse()
+            return
+        has_room = False
+
+        async def notify_of_room() -> None:
+            nonlocal has_room
+            await self._held.wait_for_room()
+            has_room = True
+            reader.notify()
+
+        # As an open feed, the poll takes no place from posts, and it is notified when the node stops.
+        reader = self._feeds.open("poll", self._held.address)
+        with closing(reader), trio.move_on_at(self._poll_end_s):
+            async with watching(self._scope, lambda _cut: reader.notify()), trio.open_nursery() as nursery:
+                nursery.start_soon(notify_of_room)
+                await reader.wait_for_wakeup()
+                nursery.cancel_scope.cancel()
+        if not has_room:
+            raise no_room()
 
     def _view(self, seq: int, record: Record) -> msgspec.Struct:
         return self._of.view(self._node, record, self._cursor(seq), self._feeds.source(seq))

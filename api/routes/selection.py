@@ -26,6 +26,9 @@ _OTHER_SPACE = re.compile(r"[\xa0\u1680\u2000-\u200a\u202f\u205f\u3000]")
 # Normalising sorts a run of combining marks in quadratic time. No word has that many (UAX #15 allows 30).
 _MANY_MARKS = re.compile(r"([^\w\x00-\x7f]{32})")
 
+# Records with their sequence numbers.
+Matches = list[tuple[int, Record]]
+
 
 @dataclass(frozen=True, slots=True)
 class Selection:
@@ -51,25 +54,32 @@ class Selection:
     only_newest: bool = False
     readable: Prefixes = ALL
 
-    async def records(self, node: Core, lock: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
-        """Yield matches with their sequence numbers, and `(last seq examined, None)` after each piece.
-
-        Requests share `lock`, so that parallel scans delay other tasks no more than a single one.
-        """
+    @property
+    def start_seq(self) -> int:
         position = self.position
-        seq: int | None = position.after_seq if position.before_seq is None else position.before_seq
+        return position.after_seq if position.before_seq is None else position.before_seq
+
+    async def records(self, node: Core, lock: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
+        """Yield matches with their sequence numbers, and `(last seq examined, None)` after each piece."""
+        seq: int | None = self.start_seq
         while seq is not None:
-            async with lock:
-                found, seq = await self._next_piece(node, seq)
+            found, seq = await self.piece(node, lock, seq)
             for each in found:
                 yield each
             if seq is not None:
                 yield seq, None
 
-    async def _next_piece(self, node: Core, seq: int) -> tuple[list[tuple[int, Record]], int | None]:
-        """Return the matches of one piece, and the `seq` to continue from (None at the end)."""
+    async def piece(self, node: Core, lock: trio.Lock, seq: int) -> tuple[Matches, int | None]:
+        """Return the matches of one piece, and the `seq` to continue from (None at the end).
+
+        Requests share `lock`, so that parallel scans delay other tasks no more than a single one.
+        """
+        async with lock:
+            return await self._scan(node, seq)
+
+    async def _scan(self, node: Core, seq: int) -> tuple[Matches, int | None]:
         position, prefixes, search = self.position, self.prefixes, _folded(self.search, self.search)
-        found: list[tuple[int, Record]] = []
+        found: Matches = []
         floor_ms, backwards = position.floor_ms, position.before_seq is not None
         last_seq, chars = None, 0
         arrived = self._candidates(node, seq, backwards)

@@ -9,6 +9,7 @@ from quart import Blueprint, Response
 
 from api.access.grant import Need, needs
 from api.errors import Problem
+from api.http.body import SharedResponse
 from api.http.reply import not_modified
 from api.openapi.declare import NOT_MODIFIED, TEXT, Parameter, ResponseDoc, operation
 
@@ -86,4 +87,4 @@ def make_blueprint() -> Blueprint:
 def answer_file(file: StaticFile, headers: Mapping[str, str] = {}) -> Response:
     """Respond with the file or with 304. `headers` override `HEADERS`."""
     all_headers = {**HEADERS, **headers, "content-type": file.media_type, "etag": f'"{file.tag}"'}
-    return not_modified(all_headers) or Response(file.body, 200, all_headers)
+    return not_modified(all_headers) or SharedResponse(file.body, 200, all_headers)

@@ -23,7 +23,8 @@ from api.feeds.feed import Feed
 from api.feeds.hub import Feeds, Reader
 from api.feeds.reader import KeepAlive
 from api.http.body import ListResponse, Live, LiveResponse
-from api.http.exchange import SendNow
+from api.http.exchange import Exchange, SendNow
+from api.http.held_answer import current_answer, holding_answer, no_room
 from api.http.params import Query
 from api.http.reply import Reply
 from api.routes.catching_up import is_incomplete, until_damage
@@ -158,9 +159,12 @@ class TopicFeeds:
         )
         if wanted.polls:
             await socket.accept()
-            async with aclosing(until_damage(self._node, _stored(wanted), damaged_before)) as pieces:
-                async for frames in pieces:
-                    await socket.send(frames)
+            with holding_answer(Exchange.of(socket.scope).state.outgoing, socket.address) as held:
+                held.has_begun = True
+                async with aclosing(until_damage(self._node, _stored(wanted), damaged_before)) as pieces:
+                    async for frames in pieces:
+                        await socket.send(frames)
+                        del frames  # They are no longer counted if the next ones wait for room.
             raise Closed(NORMAL_END, "")
         greeting = wanted.encoding.control_event("open", self._node.wall_ms())
         greeting += b"".join(wanted.scheduled or ())
@@ -237,12 +241,22 @@ def _poll_response(wanted: WantedMessages, headers: dict[str, str]) -> Reply | R
 
 async def _stored(wanted: WantedMessages, taken: bytes = b"") -> AsyncGenerator[bytes]:
     """Yield `taken`, which was read from the feed already, and then the rest."""
+    held = current_answer()
+    if not held.resize(len(taken)):
+        raise no_room()
     if taken:
         yield taken
     del taken  # a retracted text must not stay in memory
-    while (chunk := wanted.feed.next_chunk()) is not None:
-        yield chunk.data
-        del chunk
+    while True:
+        chunk = wanted.feed.next_chunk(held.size_max)
+        if chunk is not None:
+            held.resize(len(chunk.data))
+            yield chunk.data
+            del chunk
+        elif wanted.feed.is_behind:
+            await held.wait_or_refuse()
+        else:
+            break
         await trio.lowlevel.checkpoint()
     for data in wanted.scheduled or ():
         yield data

@@ -129,10 +129,10 @@ def page_of(views: Iterable[_View], limit: int) -> tuple[list[_View], bool]:
     page: list[_View] = []
     size = 0
     for view in views:
-        if len(page) == limit or size >= PAGE_BYTES_MAX:
+        size += len(msgspec.json.encode(view))
+        if len(page) == limit or (page and size > PAGE_BYTES_MAX):
             return page, True
         page.append(view)
-        size += len(msgspec.json.encode(view))
     return page, False
 
 

@@ -11,9 +11,10 @@ from api import Access, FeedLimits, Feeds, HttpLimits
 from api.apps.redis.channels import SubscriberCounts
 from api.apps.redis.session import RedisSession
 from api.errors import Problem
-from api.feeds import hub, outgoing
+from api.feeds import hub
 from api.feeds.encodings import NdjsonEncoding
 from api.feeds.feed import NOTICES_MAX
+from api.http import outgoing
 from api.http.state import ClientSlot, ServerState
 from eventbus import RecordExpired
 from tests.api.live import AUTO_LIMITS, live, make_node, post

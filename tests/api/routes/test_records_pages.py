@@ -99,7 +99,7 @@ def test_a_page_ends_early_when_it_grows_too_large() -> None:
             node.post("x" * (200 * 1024), f"big/{i:02}")
         first = page(node)
         assert first["more"]
-        assert len(first["records"]) == 6, "the record that reaches 1 MiB ends the page"
+        assert len(first["records"]) == 5, "a sixth record would exceed 1 MiB"
         assert walk(node)[0] == [f"big/{i:02}" for i in range(12)]
 
 
