@@ -167,9 +167,10 @@ class ClientConnection:
         """Start or stop the keep-alive timeout."""
         self._idle = idle
         if idle:
-            self._reading.deadline = trio.current_time() + self._limits.keep_alive_timeout_s
+            now_s = trio.current_time()
+            self._reading.deadline = now_s + self._limits.keep_alive_timeout_s
             self._state.idle.add(self._reading)
-            self._slot.keep(self._end_if_idle)
+            self._slot.keep(self._end_if_idle, now_s)
         else:
             self._reading.deadline = math.inf
             self._state.idle.discard(self._reading)

@@ -317,11 +317,11 @@ class ClientSlot:
                 await state.wait_for_place(self._own)
         return state.add_connection(self.holder)
 
-    def keep(self, end: Callable[[], bool]) -> None:
+    def keep(self, end: Callable[[], bool], now_s: float) -> None:
         """Offer the place of this idle connection to new ones. For `end`, see `ServerState.kept`."""
         if not self.expects_request:
             self.state.kept[self] = end
-            self.kept_s = trio.current_time()
+            self.kept_s = now_s
             self.state.waiting.released(self._own or TOTAL)
         self.expects_request = False
 
