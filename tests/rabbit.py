@@ -30,6 +30,7 @@ class Rabbit:
         self.port = free_port()
         self.url = f"amqp://127.0.0.1:{self.port}"
         (folder / "rabbitmq.conf").write_text(settings)
+        loopback = "-kernel inet_dist_use_interface {127,0,0,1}"
         variables = {
             "NODENAME": "test@localhost",
             "NODE_IP_ADDRESS": "127.0.0.1",
@@ -40,7 +41,8 @@ class Rabbit:
             "CONFIG_FILE": folder / "rabbitmq.conf",
             "ENABLED_PLUGINS_FILE": folder / "plugins",
             # Busy waiting would take CPU time from the nodes.
-            "SERVER_ADDITIONAL_ERL_ARGS": "+sbwt none +sbwtdcpu none +sbwtdio none",
+            "SERVER_ADDITIONAL_ERL_ARGS": f"+sbwt none +sbwtdcpu none +sbwtdio none {loopback}",
+            "CTL_ERL_ARGS": f"+sbwt none {loopback}",
         }
         self._environment = os.environ | {f"RABBITMQ_{name}": str(each) for name, each in variables.items()}
         self._environment |= {
@@ -66,12 +68,26 @@ class Rabbit:
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
 
+    def control(self, *words):
+        """Run `rabbitmqctl`."""
+        command = [RABBIT.with_name("rabbitmqctl"), *words]
+        subprocess.run(command, env=self._environment, stdin=subprocess.DEVNULL, check=True)
+
     @contextmanager
     def channel(self):
         with pika.BlockingConnection(pika.URLParameters(self.url)) as connection:
             channel = connection.channel()
             channel.confirm_delivery()
             yield channel
+
+    def declare(self, arguments):
+        """Make all queues and bindings by hand. `arguments` has those of some queues, by their names."""
+        with self.channel() as channel:
+            channel.exchange_declare("dlx", "fanout", durable=True)
+            for queue in ("videos", "videos-result", "videos-failed"):
+                channel.queue_declare(queue, durable=True, arguments=arguments.get(queue))
+            channel.queue_bind("videos-result", "amq.direct", "jobs")
+            channel.queue_bind("videos-failed", "dlx")
 
     def send(self, *messages):
         """Publish bytes as they are, and anything else as JSON."""

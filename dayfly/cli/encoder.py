@@ -1,10 +1,14 @@
 """`dayfly encoder`."""
 
 import os
+import re
 import ssl
+import string
+from contextlib import suppress
 from importlib.util import find_spec
+from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
-from urllib.parse import unquote, urlsplit
+from urllib.parse import quote, unquote, urlsplit
 
 import click
 
@@ -12,7 +16,7 @@ from dayfly.cli.clock import now_ms
 from dayfly.cli.options import node_options
 from node.client import BadOption, Client
 from node.client.request import secret_option
-from node.process.terminal import EXIT_USAGE, end, tell
+from node.process.terminal import EXIT_USAGE, end, tell, warn
 from node.settings.certificates import trusting
 from node.settings.targets import BUCKET_OPTIONS, parse_target
 
@@ -20,6 +24,9 @@ if TYPE_CHECKING:
     from pika import URLParameters
 
     from node.delivery.buckets import Bucket
+
+# A line of `.env` that gives the variable a value. It may begin with a byte order mark.
+_NAMES_INPUT = rb"(?m)^[^\w#]*(export\s+)?inputBucketName[ \t]*[=:][ \t\"']*[^\s\"'#]"
 
 
 @click.command()
@@ -36,6 +43,12 @@ if TYPE_CHECKING:
     help="Write the encoded videos to this bucket. Default: they stay in the cluster until they expire.",
 )
 @click.option(
+    "--retract-finished",
+    is_flag=True,
+    help="Retract each video from the cluster once its result is confirmed, so that a backlog needs little "
+    "room. Needs both buckets.",
+)
+@click.option(
     "--broker-password",
     "password",
     envvar="DAYFLY_BROKER_PASSWORD",
@@ -49,6 +62,7 @@ def encoder(
     url: str,
     input_bucket: str | None,
     output_bucket: str | None,
+    retract_finished: bool,
     password: str,
     broker_ca: str | None,
     client: Client,
@@ -58,7 +72,7 @@ def encoder(
     \b
     dayfly encoder amqp://localhost
     dayfly encoder amqps://anna@broker.example --input-bucket s3://raw \\
-        --output-bucket s3://videos
+        --output-bucket s3://videos --retract-finished
 
     URL is amqp://[USER@]HOST[:PORT][/VHOST]. For TLS, write amqps://.
 
@@ -67,9 +81,16 @@ def encoder(
     """
     input_url = _bucket_url(input_bucket, "inputBucketName")
     output_url = _bucket_url(output_bucket, "outputBucketName")
+    if retract_finished and (input_url is None or output_url is None):
+        raise BadOption(
+            "--retract-finished needs --input-bucket and --output-bucket; without them, the cluster may have "
+            "the only copy of a video"
+        )
     _require_extras(needs_buckets=input_url is not None or output_url is not None)
     parameters = _parameters(url, password, broker_ca)
-    _serve(parameters, client, _bucket("--input-bucket", input_url), _bucket("--output-bucket", output_url))
+    buckets = _bucket("--input-bucket", input_url), _bucket("--output-bucket", output_url)
+    input_doubt = _unread_input_bucket() if input_url is None else ""
+    _serve(parameters, client, *buckets, retracts=retract_finished, input_doubt=input_doubt)
 
 
 def run_encoder(broker: str, client: Client) -> NoReturn:
@@ -80,14 +101,41 @@ def run_encoder(broker: str, client: Client) -> NoReturn:
 
 
 def _serve(
-    parameters: "URLParameters", client: Client, input_bucket: "Bucket | None", output_bucket: "Bucket | None"
+    parameters: "URLParameters",
+    client: Client,
+    input_bucket: "Bucket | None",
+    output_bucket: "Bucket | None",
+    *,
+    retracts: bool = False,
+    input_doubt: str = "",
 ) -> NoReturn:
     from dayfly.bridges.encoder.broker import QueueWorker
     from dayfly.bridges.encoder.job import Encoder
 
     for address in client.addresses:
         address.connection()  # A mistyped option raises now, and not at the first message.
-    QueueWorker(parameters, Encoder(client, input_bucket, output_bucket, now_ms, tell).work, tell).serve()
+    source, target = ("the cluster" if each is None else each.name for each in (input_bucket, output_bucket))
+    tell(f"videos come from {source}, and their qualities go to {target}")
+    if input_doubt:
+        warn(f"{input_doubt}. Until a message's file is found, messages with a missing file wait.")
+    jobs = Encoder(
+        client, input_bucket, output_bucket, now_ms, tell, retracts=retracts, input_doubt=input_doubt
+    )
+    if jobs.room.advice:
+        tell(jobs.room.advice)
+    QueueWorker(parameters, jobs, tell).serve()
+
+
+def _unread_input_bucket() -> str:
+    """Return a warning if the legacy encoder's file `.env` names an input bucket, and else an empty text."""
+    path = Path(".env")
+    with suppress(OSError):
+        if path.is_file() and re.search(_NAMES_INPUT, path.read_bytes()):
+            return (
+                ".env names inputBucketName, but the command does not use that file; give --input-bucket, "
+                "or first run: set -a; . ./.env"
+            )
+    return ""
 
 
 def _bucket_url(given: str | None, variable: str) -> str | None:
@@ -112,6 +160,8 @@ def _bucket(option: str, url: str | None) -> "Bucket | None":
     mistake = "this is not the URL of a bucket; write s3://BUCKET/FOLDER or gs://BUCKET/FOLDER"
     if not url.lower().startswith(("s3://", "gs://", "file:")):
         raise BadOption(f"{option}: {mistake}")
+    if not url.startswith("file:"):  # People write a folder such as `férias` without percent-encoding.
+        url = quote(url, safe=string.punctuation, errors="surrogateescape")
     try:
         target = parse_target(url)
     except ValueError as error:
@@ -135,6 +185,8 @@ def _parameters(url: str, password: str, ca: str | None) -> "URLParameters":
         ) from None
     if parts.password is not None or bool(password) != bool(parts.username):
         raise BadOption("to log in, write amqp://USER@HOST and --broker-password file:PATH")
+    if parts.path.startswith("//"):  # pika would take the virtual host `/` for an empty one.
+        parameters.virtual_host = unquote(parts.path[1:])
     if parts.username:
         secret = secret_option("--broker-password", password, keep_spaces=True)
         parameters.credentials = pika.PlainCredentials(unquote(parts.username), secret)

@@ -12,7 +12,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import SplitResult, parse_qsl, unquote
 
-from obstore.exceptions import BaseError, GenericError
+from obstore.exceptions import BaseError, GenericError, InvalidPathError
 from obstore.store import GCSStore, S3Store
 
 from node.delivery.failure import Failure
@@ -67,6 +67,13 @@ class Bucket:
             with suppress(FileNotFoundError):  # The bucket may have appeared between the two requests.
                 return _described(key, store.head(key))
         return None
+
+    def is_empty(self) -> bool:
+        """Return whether the folder has no object at any depth."""
+        # obstore refuses a listing that has a name such as `a//b`, but that is an object too.
+        with _explaining(), suppress(InvalidPathError):
+            return not next(_store(self._url).list(chunk_size=1), None)
+        return False
 
     def read(self, stored: StoredObject) -> Iterator[bytes]:
         """Yield the bytes of this version of an object. Raises Failure if the object has changed."""
@@ -135,6 +142,12 @@ def _explained(text: str) -> Failure:
             final=True,
             status=int(status[1]),
         )
+    if "service account file" in text:
+        # The variable's value is left out, because people also put the key itself there.
+        fix = (
+            "GOOGLE_APPLICATION_CREDENTIALS must name a readable file with the JSON key of a service account"
+        )
+        return Failure(f"cannot use the key file; {fix}", final=True, status=502)
     check = "check the endpoint, the region, and the credentials in the environment"
     if "TimedOut" in text:
         return Failure(f"the bucket did not answer in time; {check}", final=True, status=504)

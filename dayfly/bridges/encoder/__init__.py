@@ -3,6 +3,7 @@
     broker     the queues; gives each message a thread, and publishes its outcome
     job        the steps from a message to its outcome
     intake     copies an object from the input bucket to the cluster
+    room       decides when the cluster has room for a video, and retracts finished ones
     output     copies an encoded video from the cluster to the output bucket
     messages   the formats, which docs/reference/legacy.md describes
 

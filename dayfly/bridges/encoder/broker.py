@@ -1,14 +1,23 @@
 """The queues in RabbitMQ.
 
 Only the thread of `serve` uses the connection, so heartbeats go on while the messages' threads copy. A
-message is acknowledged after the broker has confirmed its result. When the connection or its channel ends,
-as after the broker's `consumer_timeout`, all messages in hand return to the queue and begin again.
+message is acknowledged after the broker has confirmed its result. When the connection or the consumer's
+channel ends, all messages in hand return to the queue and begin again.
+
+A quorum queue drops a message that has returned too often. Two rules keep waiting from causing that:
+
+- The command never ends the consumer's channel in order to wait. It publishes and declares on other channels,
+  because a refusal can close a channel. It repeats a refused result, and outwaits an alarm of the broker.
+- The broker still ends that channel after each `consumer_timeout`. So a message that has often returned is
+  renewed: a copy goes to the queue's end, and the original is acknowledged once the copy is confirmed.
 """
 
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
 from queue import SimpleQueue
 from typing import Final, NoReturn
 
@@ -18,10 +27,14 @@ from pika.adapters.utils.connection_workflow import AMQPConnectorException
 from pika.exceptions import AMQPError, ChannelClosedByBroker, NackError, UnroutableError
 
 from cluster.pacing import LogLimit, backoff_s
+from dayfly.bridges.encoder.job import Encoder
 from dayfly.bridges.encoder.messages import Outcome
 
 # The broker keeps further messages, for later or for another command.
 IN_HAND_MAX: Final = 16
+
+# A message is renewed after this many returns. From RabbitMQ 4.0 on, a quorum queue allows 20 by default.
+RETURNS_MAX: Final = 10
 
 # A broker that is short of memory or disk space blocks publishers. After this long, the log says so.
 _BLOCKED_S: Final = 60
@@ -29,106 +42,226 @@ _BLOCKED_S: Final = 60
 _PAUSES_S: Final = (0.5, 15.0)
 _TICK_S: Final = 0.1
 _SAVED: Final = pika.BasicProperties(content_type="application/json", delivery_mode=2)
+_ACCESS_REFUSED: Final = 403
 
-Work = Callable[[bytes, threading.Event], Outcome | None]
+# After these, the connection and its other channels go on.
+_REFUSALS: Final = (NackError, UnroutableError, ChannelClosedByBroker)
+
+
+@dataclass
+class _Answer:
+    """The outcome of a message, until the broker has confirmed it.
+
+    Attributes:
+        unconfirmed: the exchange, routing key and body of each message that is still to be published.
+        due_s: when to try next, after so many `refusals`.
+    """
+
+    tag: int
+    sentence: str
+    unconfirmed: list[tuple[str, str, bytes]]
+    refusals: int = 0
+    due_s: float = 0.0
+    acknowledged: threading.Event = field(default_factory=threading.Event)
 
 
 class QueueWorker:
-    """Runs `work` for each message of the queue `videos`. Its event is set if the message has returned."""
+    """Has the encoder work on each message of the queue `videos`."""
 
-    def __init__(self, parameters: pika.URLParameters, work: Work, report: Callable[[str], None]) -> None:
-        if parameters.blocked_connection_timeout is None:
-            parameters.blocked_connection_timeout = _BLOCKED_S
+    def __init__(
+        self, parameters: pika.URLParameters, encoder: Encoder, report: Callable[[str], None]
+    ) -> None:
         # With pika's own limit, a larger message would end each connection, and so hold up all others.
         with suppress(AttributeError):  # Older releases of pika have no limit.
             parameters.max_inbound_message_body_size = parameters.MAX_INBOUND_MESSAGE_BODY_SIZE_LIMIT
         self._parameters = parameters
         self._address = f"{parameters.host}:{parameters.port}"
-        self._work = work
+        self._encoder = encoder
         self._report = report
+        self._log_limit = LogLimit()
+        self._has_warned_of_limit = False
 
     def serve(self) -> NoReturn:
         """Connect, and connect again after each failure."""
         failures = 0
-        log_limit = LogLimit()
         while True:
             began_s = time.monotonic()
             try:
-                # pika raises each failed lookup again later, so lookups have their own connection.
                 with pika.BlockingConnection(self._parameters) as connection:
                     _declare(connection)
-                with pika.BlockingConnection(self._parameters) as connection:
                     self._report(f"taking jobs from the queue videos at {self._address}; Ctrl-C stops")
-                    log_limit = LogLimit()
+                    self._log_limit = LogLimit()
                     self._consume(connection.channel())
                 reason = "the queue videos was deleted"
             except (AMQPError, AMQPConnectorException, OSError) as error:
                 reason = _explained(error)
-            if log_limit.allows(time.monotonic(), reason):
-                self._report(f"messages wait for the broker at {self._address}: {reason}")
+            self._say_why(reason)
             failures = 1 if time.monotonic() - began_s > _PAUSES_S[1] else failures + 1
             time.sleep(backoff_s(failures, *_PAUSES_S))
 
     def _consume(self, channel: BlockingChannel) -> None:
         """Return if the broker cancels the consumer."""
         returned = threading.Event()
-        finished = SimpleQueue[tuple[int, bytes, Outcome]]()
-
-        def work(tag: int, body: bytes) -> None:
-            if outcome := self._work(body, returned):
-                finished.put((tag, body, outcome))
-
-        channel.confirm_delivery()
+        answers = SimpleQueue[_Answer]()
         channel.basic_qos(prefetch_count=IN_HAND_MAX)
         try:
-            for delivery, _, body in channel.consume("videos", inactivity_timeout=_TICK_S):
-                if delivery is not None:
-                    threading.Thread(target=work, args=(delivery.delivery_tag, body), daemon=True).start()
-                while not finished.empty():
-                    self._answer(channel, *finished.get())
+            for delivery, properties, body in channel.consume("videos", inactivity_timeout=_TICK_S):
+                if delivery is not None and properties is not None and body is not None:
+                    tag = delivery.delivery_tag
+                    assert tag is not None
+                    if not self._renew(channel, tag, properties, body):
+                        work_args = body, returned, partial(_hand_in, answers, returned, tag, body)
+                        threading.Thread(target=self._encoder.work, args=work_args, daemon=True).start()
+                for _ in range(answers.qsize()):
+                    waiting = answers.get()
+                    if time.monotonic() < waiting.due_s or not self._answer(channel, waiting):
+                        answers.put(waiting)
         finally:
             returned.set()
 
-    def _answer(self, channel: BlockingChannel, tag: int, body: bytes, outcome: Outcome) -> None:
-        # Without `mandatory`, the broker would also confirm a message that reaches no queue.
-        if outcome.is_dead:
-            # A rejection would lose the message if the queue was made without a dead-letter exchange.
-            channel.basic_publish("dlx", "", body, _SAVED, mandatory=True)
-        channel.basic_publish("amq.direct", "jobs", outcome.result, _SAVED, mandatory=True)
+    def _renew(
+        self, channel: BlockingChannel, tag: int, properties: pika.BasicProperties, body: bytes
+    ) -> bool:
+        """Replace a message by a copy if it has often returned. Return whether that was done."""
+        returns = (properties.headers or {}).get("x-delivery-count")
+        if not isinstance(returns, int) or returns < RETURNS_MAX:
+            return False
+        # Other properties could harm the copy: the broker checks `user_id`, and routes by the header `CC`.
+        kept = pika.BasicProperties(
+            content_type=properties.content_type,
+            priority=properties.priority,
+            delivery_mode=properties.delivery_mode,
+        )
+        try:
+            self._publish(channel.connection, "", "videos", body, kept)
+        except _REFUSALS as refusal:
+            if not self._has_warned_of_limit:
+                self._has_warned_of_limit = True
+                reason = "the queue may be full" if isinstance(refusal, NackError) else _explained(refusal)
+                self._report(
+                    f"a message has returned {returns} times and cannot be renewed, so the delivery limit of "
+                    f"the queue videos still applies, and may drop messages: {reason}"
+                )
+            return False
         channel.basic_ack(tag)
-        self._report(outcome.sentence)
+        self._encoder.note_renewed(body)
+        return True
+
+    def _answer(self, channel: BlockingChannel, answer: _Answer) -> bool:
+        """Publish an outcome, and acknowledge its message. Return False if the broker has refused."""
+        try:
+            while answer.unconfirmed:
+                self._publish(channel.connection, *answer.unconfirmed[0], _SAVED)
+                del answer.unconfirmed[0]
+        except _REFUSALS as refusal:
+            self._say_why(_explained(refusal))
+            answer.refusals += 1
+            answer.due_s = time.monotonic() + backoff_s(answer.refusals, *_PAUSES_S)
+            if not isinstance(refusal, NackError):
+                _declare(channel.connection)
+            return False
+        channel.basic_ack(answer.tag)
+        answer.acknowledged.set()
+        self._report(answer.sentence)
+        return True
+
+    def _publish(
+        self,
+        connection: pika.BlockingConnection,
+        exchange: str,
+        key: str,
+        body: bytes,
+        properties: pika.BasicProperties,
+    ) -> None:
+        """Return when the broker has confirmed the message, however long that takes. Raises `_REFUSALS`."""
+        ended = threading.Event()
+
+        def explain_delay() -> None:  # pika calls no timer or callback while it waits for a confirmation.
+            while not ended.wait(_BLOCKED_S):
+                self._say_why("it confirms nothing; it may have an alarm for memory or disk space")
+
+        threading.Thread(target=explain_delay, daemon=True).start()
+        try:
+            with _own_channel(connection) as channel:
+                channel.confirm_delivery()
+                # Without `mandatory`, the broker would also confirm a message that reaches no queue.
+                channel.basic_publish(exchange, key, body, properties, mandatory=True)
+        finally:
+            ended.set()
+
+    def _say_why(self, reason: str) -> None:
+        if self._log_limit.allows(time.monotonic(), reason):
+            self._report(f"messages wait for the broker at {self._address}: {reason}")
+
+
+def _hand_in(
+    answers: SimpleQueue[_Answer], returned: threading.Event, tag: int, body: bytes, outcome: Outcome
+) -> bool:
+    """Pass an outcome to the connection's thread, and wait. Return whether its message was acknowledged."""
+    answer = _Answer(tag, outcome.sentence, [("amq.direct", "jobs", outcome.result)])
+    if outcome.is_dead:
+        # A rejection would lose the message if the queue was made without a dead-letter exchange.
+        answer.unconfirmed.insert(0, ("dlx", "", body))
+    answers.put(answer)
+    while not (answer.acknowledged.wait(_TICK_S) or returned.is_set()):
+        pass
+    return answer.acknowledged.is_set()
+
+
+@contextmanager
+def _own_channel(connection: pika.BlockingConnection) -> Generator[BlockingChannel]:
+    """Provide a channel that the broker may close without harm to the consumer."""
+    channel = connection.channel()
+    try:
+        yield channel
+    except ChannelClosedByBroker:
+        # pika raises this error once more when it next processes events, which must not be in the consumer.
+        with suppress(ChannelClosedByBroker):
+            connection.process_data_events()
+        raise
+    finally:
+        if channel.is_open:
+            channel.close()
 
 
 def _declare(connection: pika.BlockingConnection) -> None:
-    """Make what is missing of the queues, the exchange and the bindings.
+    """Make what is missing of the queues, the exchange and the bindings, as far as the user may.
 
     The broker refuses to declare an existing queue with other arguments, so each is first only looked up.
     """
-    channel = connection.channel()
-    try:
-        channel.exchange_declare("dlx", passive=True)
-    except ChannelClosedByBroker:
-        channel = connection.channel()
-        channel.exchange_declare("dlx", "fanout", durable=True)
+
+    def exists(look_up: Callable[..., object], name: str) -> bool:
+        with suppress(ChannelClosedByBroker), _own_channel(connection) as channel:
+            look_up(channel, name, passive=True)
+            return True
+        return False
+
+    def make(request: Callable[..., object], *names: str, **options: object) -> None:
+        try:
+            with _own_channel(connection) as channel:
+                request(channel, *names, **options)
+        except ChannelClosedByBroker as refusal:
+            # If something is really missing, the consumer or a result will be refused, and say so.
+            if refusal.reply_code != _ACCESS_REFUSED:
+                raise
+
+    if not exists(BlockingChannel.exchange_declare, "dlx"):
+        make(BlockingChannel.exchange_declare, "dlx", "fanout", durable=True)
     for queue, exchange, key in (("videos-result", "amq.direct", "jobs"), ("videos-failed", "dlx", "")):
-        channel = _with_queue(channel, queue, {})
-        channel.queue_bind(queue, exchange, key)
-    _with_queue(channel, "videos", {"x-dead-letter-exchange": "dlx"})
-
-
-def _with_queue(channel: BlockingChannel, queue: str, arguments: dict[str, str]) -> BlockingChannel:
-    """Make a queue unless it exists. Return an open channel, because a failed lookup closes its own."""
-    try:
-        channel.queue_declare(queue, passive=True)
-    except ChannelClosedByBroker:
-        channel = channel.connection.channel()
-        channel.queue_declare(queue, durable=True, arguments=arguments)
-    return channel
+        if not exists(BlockingChannel.queue_declare, queue):
+            make(BlockingChannel.queue_declare, queue, durable=True)
+        make(BlockingChannel.queue_bind, queue, exchange, key)
+    if not exists(BlockingChannel.queue_declare, "videos"):
+        make(
+            BlockingChannel.queue_declare, "videos", durable=True, arguments={"x-dead-letter-exchange": "dlx"}
+        )
 
 
 def _explained(error: Exception) -> str:
     if isinstance(error, UnroutableError):
-        return "a result has reached no queue, so the queues are made again"
+        return (
+            "a result has reached no queue; the queues and bindings are made again, if the user may do that"
+        )
     if isinstance(error, NackError):
         return "it has refused a result; videos-result or videos-failed may be full"
     # pika wraps the cause of a failed connection twice.

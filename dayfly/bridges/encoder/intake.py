@@ -5,6 +5,7 @@ the file without a download, and a changed object gets another file.
 """
 
 import re
+from base64 import b64encode
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from email.message import Message
@@ -34,6 +35,13 @@ ROOM_FACTOR: Final = 3
 # The end of the file name that goes into an id. A character has up to 4 bytes, and an id up to 256.
 _NAME_CHARS_MAX: Final = 32
 
+# A full node still begins an upload that may repeat one of its files. This digest says that it repeats none.
+_UNKNOWN_BYTES: Final = {"repr-digest": f"sha-256=:{b64encode(bytes(32)).decode()}:"}
+
+
+class NoRoom(Failure):
+    """A video or its qualities must wait for room in the cluster."""
+
 
 def newest_file(client: Client, name: str, *, exact: bool = False) -> FileView | None:
     """Return the newest version of a name, or with `exact` the file with this id. None if there is none."""
@@ -62,6 +70,10 @@ class Intake:
             raise DeadLetter(f"file_path is too long; an object's name has at most {KEY_BYTES_MAX} bytes")
         with naming(self._bucket):
             stored = self._bucket.find(key)
+            if stored is None:
+                if self._bucket.is_empty():
+                    raise Failure("there is no object at all; check the URL of the input bucket")
+                stored = self._bucket.find(key)  # It may have just arrived, as the folder's first object.
         if stored is None:
             raise DeadLetter(f"there is no object {self._bucket.name}/{key}")
         return stored
@@ -73,25 +85,33 @@ class Intake:
         end = safe_name(stored.key)[-_NAME_CHARS_MAX:].strip()
         return f"{default_prefix(self._client.ask) or 'encoder/'}{digest}/{end}"
 
-    def check_room(self, size: int, unfinished: Collection[int]) -> None:
-        """Raise Failure unless a node has room now, and DeadLetter if none can ever take the file.
+    def file_of(self, stored: "StoredObject") -> FileView | None:
+        """Return the cluster's copy of the object. A person's file under the same name is no copy."""
+        file = newest_file(self._client, self.name_of(stored))
+        return file if file is not None and file.size == stored.size else None
 
-        `unfinished` has the sizes of the other videos that wait for their qualities. If originals took
-        all the room, none of them could finish.
+    def check_room(self, size: int, unfinished: Collection[int]) -> None:
+        """Raise NoRoom unless a node has room now, and DeadLetter if none can ever take the file.
+
+        `unfinished` has the sizes of the other videos that wait for their qualities.
         """
         errors = self._refusals(size)
         if errors and all(isinstance(each, NodeRefused) and each.subcode == "files-max" for each in errors):
             raise DeadLetter(str(errors[0]))
         if errors:
-            raise Failure("; ".join(dict.fromkeys(map(str, errors))))
+            reason = "; ".join(dict.fromkeys(map(str, errors)))
+            if any(isinstance(each, NodeRefused) and each.code == "no-room" for each in errors):
+                raise NoRoom(reason)
+            raise Failure(reason)
         if unfinished and self._refusals(ROOM_FACTOR * (size + sum(unfinished))):
-            raise Failure("the cluster's room is kept for the videos that it encodes; see --files-max")
+            raise NoRoom("the cluster's room is kept for the videos that it encodes; see --files-max")
 
-    def send(self, stored: "StoredObject", name: str) -> FileView:
+    def send(self, stored: "StoredObject") -> FileView:
         """Stream the object to a node. If the name was retracted, the node gives the file another id."""
         client = self._client
         transfer = FileTransfer(client.addresses, RESPONSE_TIMEOUT_S, None, client.transport)
-        path = f"{file_path(name)}?{urlencode({'version': 1, 'name': safe_name(stored.key)})}"
+        query = urlencode({"version": 1, "name": safe_name(stored.key)})
+        path = f"{file_path(self.name_of(stored))}?{query}"
 
         def attempt() -> FileView:
             headers = {"content-length": str(stored.size)}
@@ -117,7 +137,7 @@ class Intake:
         for transfer.address in client.transport.health.order(client.addresses):
             upload = TusUpload(ask, max(size, 1))  # An empty upload would be published at once.
             try:
-                upload.begin("/v1/uploads", "", "")
+                upload.begin("/v1/uploads", "", "", _UNKNOWN_BYTES)
             except (NodeRefused, NodeUnreachable) as error:
                 errors.append(error)
                 continue

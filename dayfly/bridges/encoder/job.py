@@ -1,8 +1,9 @@
 """The steps from a message to its outcome.
 
-1. With an input bucket, send the object to the cluster, unless the cluster has this version of it.
-2. Post the job, and from then on follow exactly that file. If the cluster loses the file, go back to 1.
-3. With an output bucket, copy the result there.
+    SUBMIT   With an input bucket, send the object to the cluster, unless the cluster has this version of it.
+             Then post the job.
+    FOLLOW   Wait for the job of exactly that file. With an output bucket, copy the result there. If the
+             cluster loses the file, go back to SUBMIT.
 
 A step that fails is repeated after a pause, for as long as the message is in hand.
 """
@@ -12,14 +13,16 @@ import threading
 import time
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Final
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import quote
 
 from cluster.pacing import LogLimit, backoff_s
 from dayfly.bridges.encoder import messages
-from dayfly.bridges.encoder.intake import Intake, newest_file
+from dayfly.bridges.encoder.intake import Intake, NoRoom, newest_file
 from dayfly.bridges.encoder.messages import DeadLetter, Outcome
 from dayfly.bridges.encoder.output import Output
+from dayfly.bridges.encoder.room import Room, Share
 from node.client import Client, DayflyError, NodeRefused
 from node.delivery.failure import Failure
 from node.schema.media import VideoView, video_path
@@ -30,8 +33,10 @@ if TYPE_CHECKING:
 # Each copy to a bucket holds up to three parts in memory.
 COPIES_MAX: Final = 3
 
-# Between two tries of a job whose result did not fit. Each try encodes the whole video.
+# The first and the longest pause between two tries of a job whose result did not fit. Each try encodes the
+# whole video, and goes before those of later videos.
 NO_ROOM_PAUSE_S: Final = 300.0
+NO_ROOM_PAUSE_S_MAX: Final = 4 * 3600.0
 
 _PAUSES_S: Final = (1.0, 15.0)
 _POLL_S: Final = 5
@@ -46,13 +51,25 @@ class _Busy(Exception):
     """The copy must wait for others."""
 
 
+class _Step(Enum):
+    SUBMIT = auto()
+    FOLLOW = auto()
+
+
+class _Pause(NamedTuple):
+    """The pause of a job whose result did not fit `failures` times. `ends_s` is None during a try."""
+
+    failures: int
+    ends_s: float | None
+
+
 class Encoder:
-    """What the jobs of one command share.
+    """What the jobs of one command share. `retracts` needs both buckets.
 
     Attributes:
-        unfinished: the sizes of the videos that are sent and not yet encoded, by their jobs. A video whose
-            result did not fit counts as 0: it may never fit, and room for it would hold up all others.
-        admitting: held from the check for room until the video is in `unfinished`.
+        input_doubt: why the command may look for files in the wrong place. While it is not empty, a missing
+            file makes its message wait. The first file that is found empties it.
+        pauses: by the id of the file. A pause can be longer than the broker leaves a message in hand.
     """
 
     def __init__(
@@ -62,30 +79,45 @@ class Encoder:
         output_bucket: "Bucket | None",
         wall_ms: Callable[[], int],
         report: Callable[[str], None],
+        *,
+        retracts: bool = False,
+        input_doubt: str = "",
     ) -> None:
         self.client = client
         self.intake = None if input_bucket is None else Intake(client, input_bucket)
         self.output_bucket = output_bucket
         self.wall_ms = wall_ms
         self.report = report
-        self.unfinished: dict[_Job, int] = {}
-        self.admitting = threading.Lock()
+        self.input_doubt = input_doubt
+        self.pauses: dict[str, _Pause] = {}
+        self.room = Room(client, report, retracts=retracts)
+        if input_bucket is not None and output_bucket is not None and not retracts:
+            self.room.advice = (
+                "finished videos keep their room until they expire; --retract-finished frees it"
+            )
         self._copies: set[str] = set()
         self._lock = threading.Lock()
 
-    def work(self, body: bytes, returned: threading.Event) -> Outcome | None:
-        """Return the outcome of a message, or None if it has `returned` to the broker before that.
+    def work(self, body: bytes, returned: threading.Event, answer: Callable[[Outcome], bool]) -> None:
+        """Give `answer` the outcome of a message, unless it has `returned` to the broker before that.
 
-        A copy that is under way then still ends, so that it can outlast any number of deliveries.
+        A copy that is under way then still ends, so that it can outlast any number of deliveries. `answer`
+        returns whether the message was acknowledged.
         """
         try:
-            job = _Job(self, body, messages.file_path_in(body))
+            path = messages.file_path_in(body)
         except DeadLetter as dead:
-            return messages.failed(body, "a message", str(dead))
-        try:
-            return job.run(returned)
-        finally:
-            self.unfinished.pop(job, None)
+            answer(messages.failed(body, "a message", str(dead)))
+            return
+        with self.room.share(path, returned) as share:
+            outcome = _Job(self, body, share).run()
+            if outcome is not None and answer(outcome) and not outcome.is_dead:
+                self.room.release(share)
+
+    def note_renewed(self, body: bytes) -> None:
+        """Take note that a message has gone to the queue's end."""
+        with suppress(DeadLetter):
+            self.room.note_renewed(messages.file_path_in(body))
 
     @contextmanager
     def copying(self, name: str) -> Generator[None]:
@@ -101,20 +133,22 @@ class Encoder:
 
 
 class _Job:
-    def __init__(self, encoder: Encoder, body: bytes, path: str) -> None:
+    def __init__(self, encoder: Encoder, body: bytes, share: Share) -> None:
         self._encoder = encoder
         self._client = encoder.client
         self._body = body
-        self._path = path
-        self._id = ""  # of the file in the cluster, once its job is posted
-        self._retry_at_s: float | None = None
+        self._share = share
+        self._path = share.path
+        self._step = _Step.SUBMIT
         self._log_limit = LogLimit()
 
-    def run(self, returned: threading.Event) -> Outcome | None:
+    def run(self) -> Outcome | None:
+        """Return the outcome, or None if the message has returned to the broker."""
+        returned = self._share.returned
         failures = 0
         while not returned.is_set():
             try:
-                if outcome := self._step():
+                if outcome := self._advance():
                     return outcome
                 failures = 0
             except DeadLetter as dead:
@@ -123,27 +157,48 @@ class _Job:
                 returned.wait(0.2)
             except Exception as error:  # Even after a bug, the message must not be left without a thread.
                 self._say_why(str(error) if isinstance(error, DayflyError | Failure) else repr(error))
+                if not self._share.file_id:
+                    self._share.unencoded = None
                 failures += 1
                 returned.wait(backoff_s(failures, *_PAUSES_S))
         return None
 
-    def _step(self) -> Outcome | None:
+    def _advance(self) -> Outcome | None:
         """Return the outcome, or None if the job goes on."""
-        intake = self._encoder.intake
-        if self._id and intake is not None:
-            file = newest_file(self._client, self._id, exact=True)
-            if file is None or file.chunks_lost:
-                self._id = ""
-        if not self._id:
-            self._id = self._post(self._newest_id() if intake is None else self._send(intake))
+        room, intake = self._encoder.room, self._encoder.intake
+        try:
+            if self._step is _Step.FOLLOW and intake is not None:
+                file = newest_file(self._client, self._share.file_id, exact=True)
+                if file is None or file.chunks_lost:
+                    self._step = _Step.SUBMIT
+            if self._step is _Step.SUBMIT:
+                self._submit()
+                self._step = _Step.FOLLOW
+            return self._follow()
+        except NoRoom as error:
+            if intake is not None:
+                room.retract_renewed(intake)
+            raise Failure(f"{error}; {room.advice}" if room.advice else str(error)) from None
+
+    def _submit(self) -> None:
+        share, intake = self._share, self._encoder.intake
+        share.file_id = ""
+        share.file_id = self._newest_id() if intake is None else self._send(intake)
+        # A post restarts a job that has died for lack of room, and so would cut its pause short.
+        if share.file_id not in self._encoder.pauses:
+            share.file_id = self._post(share.file_id)
+
+    def _follow(self) -> Outcome | None:
         video = self._wait_for_video()
         if video.state == "ready":
-            self._encoder.unfinished.pop(self, None)
+            self._share.unencoded = 0
+            self._encoder.pauses.pop(video.id, None)
             return self._finish(video)
         if video.state in ("waiting", "dead") and any(each.code == "no-room" for each in video.tries):
-            self._encoder.unfinished[self] = 0
+            self._share.unencoded = 0
             self._retry_later(video)
         if video.state in ("dead", "cancelled"):
+            self._encoder.pauses.pop(video.id, None)
             raise DeadLetter(
                 "the job was cancelled" if video.state == "cancelled" else video.detail or "dead"
             )
@@ -163,54 +218,62 @@ class _Job:
     def _send(self, intake: Intake) -> str:
         """Make sure that the cluster holds the object as it is now. Return the id of that file."""
         encoder = self._encoder
-        encoder.unfinished.pop(self, None)
         with encoder.copying(f"in {self._path}"):
             stored = intake.find(self._path)
-            name = intake.name_of(stored)
-            file = newest_file(self._client, name)
+            file = intake.file_of(stored)
             if file is not None and not file.chunks_lost:
-                encoder.unfinished[self] = stored.size
+                self._share.unencoded = stored.size
                 return file.id
-            with encoder.admitting:
-                intake.check_room(stored.size, encoder.unfinished.copy().values())
-                encoder.unfinished[self] = stored.size
+            encoder.room.admit(intake, self._share, stored.size)
             encoder.report(f"{self._path}: sending {stored.size:,} bytes to the cluster")
-            return intake.send(stored, name).id
+            return intake.send(stored).id
 
     def _post(self, id: str) -> str:
         """Post the job of the file with this id, or else of `file_path`. Return the file's id."""
+        encoder = self._encoder
         path = "/v1/jobs?exact=1" if id else "/v1/jobs"
         body = json.dumps({"file_path": id or self._path}).encode()
         try:
             with self._client.ask("POST", path, body, repeatable=True) as response:
                 id = response.decode(VideoView).id
         except NodeRefused as refused:
-            is_bad_path = refused.code in _BAD_PATH and not refused.subcode and self._encoder.intake is None
-            if refused.code in _BAD_FILE or is_bad_path:
+            if refused.code in _BAD_FILE:
+                encoder.input_doubt = ""
+                raise DeadLetter(str(refused)) from None
+            if refused.code in _BAD_PATH and not refused.subcode and encoder.intake is None:
+                if doubt := encoder.input_doubt:
+                    raise Failure(f"the cluster has no such file; {doubt}") from None
                 raise DeadLetter(str(refused)) from None
             raise
+        encoder.input_doubt = ""
         if not id:
             raise Failure("the token may not read this video; use one with --read, --post and --encode")
         return id
 
     def _wait_for_video(self) -> VideoView:
+        path = f"{video_path(self._share.file_id)}?exact=1&wait={_POLL_S}s"
         try:
-            with self._client.ask("GET", f"{video_path(self._id)}?exact=1&wait={_POLL_S}s") as response:
+            with self._client.ask("GET", path) as response:
                 return response.decode(VideoView)
         except NodeRefused as refused:
             if refused.code in ("not-found", "retracted", "not-media"):
-                self._id = ""
+                self._encoder.pauses.pop(self._share.file_id, None)
+                self._step = _Step.SUBMIT
             raise
 
     def _retry_later(self, video: VideoView) -> None:
         """Restart a job whose result did not fit, from time to time. No node does that by itself."""
-        if self._retry_at_s is None:
-            self._retry_at_s = time.monotonic() + NO_ROOM_PAUSE_S
-        if time.monotonic() >= self._retry_at_s:
+        pauses = self._encoder.pauses
+        failures, ends_s = pauses.get(video.id, _Pause(0, None))
+        if ends_s is None:
+            failures += 1
+            ends_s = time.monotonic() + backoff_s(failures, NO_ROOM_PAUSE_S, NO_ROOM_PAUSE_S_MAX)
+            pauses[video.id] = _Pause(failures, ends_s)
+        if time.monotonic() >= ends_s:
             with self._client.ask("POST", f"/v1/jobs/{video.key}/retry", repeatable=True) as response:
                 response.read()
-            self._retry_at_s = None
-        raise Failure(next(each.detail for each in video.tries if each.code == "no-room"))
+            pauses[video.id] = _Pause(failures, None)
+        raise NoRoom(next(each.detail for each in video.tries if each.code == "no-room"))
 
     def _finish(self, video: VideoView) -> Outcome:
         bucket = self._encoder.output_bucket

@@ -6,8 +6,10 @@ import subprocess
 import sys
 from urllib.parse import quote
 
+import pika
 import pytest
 
+from dayfly.bridges.encoder.broker import RETURNS_MAX
 from tests.api.nodes import lone_node
 from tests.clips import Kind, clip, make, needs_ffmpeg, numbered
 from tests.dayfly.commands import COMMAND
@@ -16,7 +18,7 @@ from tests.processes import ROOT, wait_until
 from tests.programs import running
 from tests.rabbit import needs_rabbit, rabbit
 from tests.system.targets import moto  # noqa: F401
-from tests.videos import Gate, job_events
+from tests.videos import Gate, job_events, sleeper
 
 pytestmark = [*needs_rabbit, needs_ffmpeg]
 
@@ -111,6 +113,74 @@ def test_no_message_is_lost_with_the_command_or_a_queue_that_was_made_by_hand(br
         assert job_events(node).count("encoding a video") == 1
 
 
+def test_a_full_result_queue_costs_no_delivery_and_repeats_no_dead_letter(broker):
+    broker.declare({"videos-result": {"x-max-length": 1, "x-overflow": "reject-publish"}})
+    broker.send(b"1", b"2", b"3")
+    with lone_node("--encoders=0") as node, encoder(broker, node) as command:
+        command.wait_for("may be full")
+        assert {result["message"] for result in broker.results(3)} == {1, 2, 3}
+        assert (broker.count("videos-failed"), command.log.read_text().count(TAKING)) == (3, 1)
+
+
+def send_and_return(broker, body, returns, properties=None):
+    """Put a message into the empty queue, and let consumers lose it."""
+    with broker.channel() as channel:
+        channel.basic_publish("", "videos", body, properties)
+    for _ in range(returns):
+        with broker.channel() as channel:
+            next(channel.consume("videos"))
+
+
+def test_a_message_that_has_often_returned_is_renewed(broker, moto):  # noqa: F811
+    broker.declare({"videos": {"x-queue-type": "quorum", "x-delivery-limit": RETURNS_MAX}})
+    body = json.dumps(message("a.mp4")).encode()
+    kept = {"content_type": "text/json", "priority": 5, "delivery_mode": 2}
+    send_and_return(
+        broker, body, RETURNS_MAX, pika.BasicProperties(**kept, user_id="guest", headers={"a": 1})
+    )
+    empty = f"--input-bucket=s3://bucket?endpoint={moto.url}"
+    with lone_node("--encoders=0") as node, encoder(broker, node, empty) as command:
+        command.wait_for("a.mp4 waits: s3://bucket: there is no object at all")
+    with broker.channel() as channel:
+        _, properties, copy = next(channel.consume("videos", inactivity_timeout=60))
+    assert (copy, properties.user_id, properties.headers["x-delivery-count"]) == (body, None, 1)
+    assert "a" not in properties.headers
+    assert {name: getattr(properties, name) for name in kept} == kept
+
+
+def test_a_user_who_may_only_consume_and_publish_results_gets_its_work_done(broker):
+    broker.declare({"videos": {"x-queue-type": "quorum", "x-delivery-limit": 20}})
+    broker.control("add_user", "anna", "secret")
+    broker.control("set_permissions", "anna", "^$", r"^(amq\.direct|dlx)$", "^videos$")
+    send_and_return(broker, b"1", RETURNS_MAX)
+    words = "encoder", f"amqp://anna@127.0.0.1:{broker.port}//", "--node=127.0.0.1:1"
+    with running(*COMMAND, *words, DAYFLY_BROKER_PASSWORD="secret") as command:
+        assert broker.results()[0]["message"] == 1
+        broker.send(b"2")
+        assert broker.results()[0]["message"] == 2
+        printed = command.log.read_text()
+    assert (printed.count("the delivery limit of the queue videos still applies"), printed.count(TAKING)) == (
+        1,
+        1,
+    )
+
+
+def test_a_backlog_that_is_larger_than_the_room_drains(broker, moto, tmp_path):  # noqa: F811
+    for number in range(3):
+        ask(moto, "PUT", f"/bucket/{number}.mp4", bytes([number]) * 100_000)
+    ask(moto, "PUT", "/bucket/a//b", b"obstore cannot list this name")
+    buckets = [f"--{side}-bucket=s3://bucket?endpoint={moto.url}" for side in ("input", "output")]
+    with (
+        lone_node(*sleeper(tmp_path, 0), "--files-max=200000") as node,
+        encoder(broker, node, *buckets, "--retract-finished") as command,
+    ):
+        command.wait_for(TAKING)
+        broker.send(*(message(f"{number}.mp4") for number in range(4)))
+        errors = sorted(result["error"] for result in broker.results(4))
+        assert errors == ["", "", "", "there is no object s3://bucket/3.mp4"]
+        wait_until(lambda: node.get("/v1/files")["files"] == [], "the last video is retracted")
+
+
 def test_a_video_whose_result_does_not_fit_holds_up_no_other(broker, moto):  # noqa: F811
     film, sound = clip("plain.mp4"), make("sound.mp4", Kind("-vn", seconds=1))
     ask(moto, "PUT", "/bucket/large.mp4", film)
@@ -148,7 +218,8 @@ def test_from_a_bucket_to_a_bucket(broker, moto, tmp_path):  # noqa: F811
         for key, data in ((name, film), ("text.mp4", b"hello"), ("large.mp4", bytes(41 * MIB))):
             ask(moto, "PUT", f"/raw/{key}", data)
         gate.hold.touch()
-        with encoder(broker, node, *buckets):
+        with encoder(broker, node, *buckets) as command:
+            command.wait_for("--retract-finished")
             gate.wait_running(1)
             (sent,) = node.get("/v1/files")["files"]
             assert node.ask("DELETE", f"/v1/files/{quote(sent['id'])}").status == 200
