@@ -167,8 +167,10 @@ class ClientConnection:
         """Start or stop the keep-alive timeout."""
         self._idle = idle
         if idle:
-            now_s = trio.current_time()
-            self._reading.deadline = now_s + self._limits.keep_alive_timeout_s
+            now_s, limits = trio.current_time(), self._limits
+            # A connection that expects a request does not yield its place, so it must not stay long.
+            idle_s = limits.head_timeout_s if self._slot.expects_request else limits.keep_alive_timeout_s
+            self._reading.deadline = now_s + idle_s
             self._state.idle.add(self._reading)
             self._slot.keep(self._end_if_idle, now_s)
         else:

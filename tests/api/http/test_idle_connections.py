@@ -1,11 +1,12 @@
 """At a limit, a new connection takes the place of the one that has been idle longest."""
 
 import pytest
+from trio.testing import wait_all_tasks_blocked
 
 from api.feeds.hub import FeedLimits
 from api.http.limits import HttpLimits
 from tests.api.live import live
-from tests.api.rawhttp import GET, running
+from tests.api.rawhttp import GET, eventually, running
 from tests.api.small_apps import PlainApp
 
 
@@ -90,3 +91,13 @@ async def test_an_idle_subscriber_stays_if_its_place_would_not_help(monkeypatch,
         await idle.ask(health)
         assert (await (await it.server.client()).ask(health)).status == 200
         assert (await idle.rest(), (await subscriber.ask(health)).status) == (b"", 200)
+
+
+async def test_a_connection_that_does_not_yield_has_only_the_time_for_a_head(virtual_clock):
+    """Anybody may ask for the administrator's proof, after which a connection keeps its place."""
+    async with live() as it:
+        client = await it.get("/v1/admin/proof")
+        await client.answer()
+        await wait_all_tasks_blocked()
+        virtual_clock.jump(HttpLimits().head_timeout_s)
+        await eventually(lambda: it.server.statistics.connections_open == 0, within_s=5)
