@@ -16,9 +16,9 @@ from api.apps.redis.resp import COMMAND_BYTES_MAX, CommandReader, RespError, Wor
 from api.apps.redis.session import RedisSession
 from api.errors import Problem, unreadable
 from api.feeds.hub import Feeds, Reader
-from api.feeds.outgoing import SMALL_BYTES_MAX
 from api.http.connection import RECEIVE_BYTES_MAX, WRITE_BYTES
 from api.http.exchange import log_failure
+from api.http.outgoing import SMALL_BYTES_MAX
 from api.http.server import listen_for_clients, serve_until
 from api.http.state import CURRENT_SLOT, ClientSlot, ServerState
 from api.http.tls import begins_with_tls
