@@ -192,12 +192,14 @@ async function* findStart(node, options, calledAt) {
   const [boot, , time] = next.split(".");
   const start = Math.max(time - Math.ceil(performance.now() - calledAt), 0);
   if (!isNow) return String(start);
-  // Whatever has reached the node after the first new event is new too, even if a slow clock has stamped it.
   const page = await firstPage(node, `${boot}.0.${start}`, options);
   for (const record of page.records) yield { event: "record", ...record };
   for (const id of page.retracted ?? []) yield { event: "retracted", id };
+  // Whatever has reached the node after the first new record is new too, even if a slow clock has stamped it.
+  // `next` may already lie past such records.
+  const cursor = page.records[0]?.cursor ?? page.next;
   // With leading zeros, the time applies only after a failover, and to what a starting node still copies.
-  return page.next.replace(/\d+$/, String(start).padStart(15, "0"));
+  return cursor.replace(/\d+$/, String(start).padStart(15, "0"));
 }
 
 /** Return a page with the first record or retraction from `since` on, if there is one. */

@@ -11,12 +11,14 @@ from contextlib import contextmanager
 import pytest
 
 from dayfly import Client
-from tests.foreign import node_js
+from tests.foreign import javascript, node_js
 from tests.partitions import cuttable_cluster
 from tests.processes import ROOT, cluster, wait_until
 from tests.programs import running
 
 pytestmark = pytest.mark.heavy
+
+MODULE = ROOT / "docs/examples/follow.mjs"
 
 FOLLOW = """import(process.argv[1]).then(async ({ follow }) => {
   const records = follow(JSON.parse(process.argv[2]), { prefix: "k/", onError() {} });
@@ -44,7 +46,7 @@ def subscribers_of(nodes):
     urls = [node.url for node in nodes]
     with (
         Client(*urls).watch(prefix="k/") as watch,
-        running(*node_js(), FOLLOW, ROOT / "docs/examples/follow.mjs", json.dumps(urls)) as program,
+        running(*node_js(), FOLLOW, MODULE, json.dumps(urls)) as program,
     ):
         program.wait_for("called")
         yield Subscribers(watch, program)
@@ -69,6 +71,28 @@ def test_the_start_is_the_call_although_the_first_node_is_silent():
             first.signal(signal.SIGCONT)
             first.post("The slow clock stamps this before the call.", "k/slow")
             subscribers.expect("k/slow")
+
+
+LATE_LOOP = """import(process.argv[1]).then(async ({ follow, post }) => {
+  const [node, slow] = process.argv.slice(2), ids = [];
+  const records = follow([node], { signal: AbortSignal.timeout(60_000) });
+  await post([node], "x", { id: "first" });
+  await fetch(`${slow}/v1/records/slow?wait=all&timeout=30s`, { method: "PUT", body: "x" });
+  for await (const { id } of records) {
+    if (ids.push(id) === 1) await post([node], "x", { id: "last" });
+    if (id === "last") break;
+  }
+  console.log(JSON.stringify(ids));
+})"""
+
+
+def test_a_record_of_a_slow_clock_is_new_if_it_arrives_after_a_new_one():
+    with cluster() as c:
+        node = c.add()
+        c.constants["time.time_ns"] = slow_time_ns
+        slow = c.add()
+        c.wait_linked()
+        assert javascript(LATE_LOOP, MODULE, node.url, slow.url) == ["first", "slow", "last"]
 
 
 def test_subscribers_leave_an_isolated_and_a_frozen_node_but_not_the_last_survivor():
