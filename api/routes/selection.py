@@ -64,8 +64,10 @@ class Selection:
         seq: int | None = self.start_seq
         while seq is not None:
             found, seq = await self.piece(node, lock, seq)
-            for each in found:
-                yield each
+            # Records from the disk are copies, which must not stay in memory while the next piece waits.
+            found.reverse()
+            while found:
+                yield found.pop()
             if seq is not None:
                 yield seq, None
 

@@ -15,6 +15,7 @@ from api.apps.series.views import HistoryView, RetractedSeriesView
 from api.apps.series.visible import visible_value
 from api.errors import Problem
 from api.feeds.encodings import record_view
+from api.http.held_answer import current_answer, no_room
 from api.http.params import Query, check_utf8, parse_limit
 from api.http.reply import json_response, not_modified
 from api.openapi.declare import JSON, TEXT
@@ -116,6 +117,8 @@ async def _history_page(node: Node, name: str, before: Rank | None, limit: int) 
             if chars >= PAGE_BYTES_MAX:
                 return values
             chars += len(record.raw)
+        if not current_answer().grow(chars):  # Other requests may run before the next slice.
+            raise no_room()
         await slices.checkpoint()
     return values
 

@@ -1,14 +1,18 @@
 """The bytes that wait for readers are bounded: those of pages, of streamed lists and of long polls."""
 
 import json
+import sys
+from contextlib import aclosing, closing
 
 import pytest
 import trio
 
 from api import FeedLimits
+from api.feeds.cursor import Position
 from api.http import outgoing
 from api.routes.listing import PAGE_BYTES_MAX
-from tests.api.live import AUTO_LIMITS, live, post
+from api.routes.selection import Selection
+from tests.api.live import AUTO_LIMITS, live, make_node, post
 from tests.api.rawhttp import eventually
 
 JSON, NDJSON = "Accept: application/json", "Accept: application/x-ndjson"
@@ -157,3 +161,15 @@ async def test_a_page_ends_before_its_records_exceed_the_limit_as_json(target):
         body = (await ask(it, target)).body
         assert PAGE_BYTES_MAX / 2 < len(body) < PAGE_BYTES_MAX
         assert json.loads(body)["more"]
+
+
+async def test_a_scan_keeps_no_record_between_its_pieces():
+    """A record from the disk is a copy that is not counted, and hundreds of scans may wait for their turn."""
+    with closing(make_node()) as node:
+        record = post(node, "x")
+        references = sys.getrefcount(record)
+        scan = Selection(Position()).records(node, trio.Lock())
+        async with aclosing(scan):
+            assert await anext(scan) == (1, record)
+            assert await anext(scan) == (1, None)
+            assert sys.getrefcount(record) == references
