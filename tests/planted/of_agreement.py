@@ -188,9 +188,9 @@ BUGS = (
     ),
     Bug(
         "own TTLs that are compared in flight",
-        "a node that posts a stream with its own TTL never agrees with a far peer",
+        "far nodes that both post a stream with its own TTL never agree",
         own_ttls_in_flight,
-        case(agreement.test_nodes_that_differ_only_by_records_in_flight_agree, (256, 700, 1), 2, 1),
+        case(agreement.test_nodes_that_differ_only_by_records_in_flight_agree, (2000, 150, 1), 20, 2),
     ),
     Bug(
         "own TTLs that are never compared",

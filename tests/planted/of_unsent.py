@@ -1,8 +1,9 @@
 """Planted bugs in the report of posts that have expired unsent."""
 
 from cluster.engine.unsent import Unsent
-from tests.planted.bug import Bug
+from tests.planted.bug import Bug, case
 from tests.planted.of_plans import instead, story
+from tests.sim.unsent import test_stories as stories
 from tests.sim.unsent.seeds import Run
 
 
@@ -21,7 +22,7 @@ BUGS = (
         "silent-seconds-are-no-outage",
         "A post on a link that was already dead expires untold.",
         instead(Unsent, "link_down", lambda self: None),
-        story(outages),
+        case(stories.test_a_post_on_a_link_that_was_already_dead_is_told_while_the_outage_lasts),
         "silent",
     ),
     Bug(

@@ -54,6 +54,14 @@ def test_one_of_two_watched_members_tells():
     assert len(house.alarms()) == 1
 
 
+def test_a_post_on_a_link_that_was_already_dead_is_told_while_the_outage_lasts():
+    house = Shop()
+    house.cut(house.shop)
+    house.sell()
+    house.run(TTL_S + 10)
+    assert house.shop.losses(), "silent"
+
+
 def test_posts_before_the_clock_is_set_are_told():
     house = Shop()
     house.cut(house.shop)
