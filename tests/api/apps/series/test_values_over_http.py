@@ -137,7 +137,7 @@ def test_pages_end_at_their_limit_and_their_size(node):
         put(node, f"page/{name}", "x" * 600_000)
     pages = [node.get(f"/v1/series?prefix=page/&{query}") for query in ("limit=1", "", "after=page/c")]
     listed = [("".join(row["name"][-1] for row in page["series"]), page["more"]) for page in pages]
-    assert listed == [("a", True), ("abc", True), ("d", False)]
+    assert listed == [("a", True), ("ab", True), ("d", False)]  # With c, the page would exceed 1 MiB.
     for query in ("history=1&before=x", "limit=1001", "history=maybe"):
         assert refusal(node.ask("GET", f"{path('page/a')}?{query}")) == (400, "bad-request")
 
