@@ -7,7 +7,7 @@ from cluster.membership.member_list import MemberList
 from cluster.membership.peers import Membership
 from cluster.protocol import engine_io as io
 from cluster.protocol.engine_io import Effect, Input, Now
-from cluster.protocol.messages import FACTS, Hello, IHave, Ping
+from cluster.protocol.messages import FACTS, Hello, IHave, MemberStates, Ping
 from tests.cluster.engine import test_mesh as mesh
 from tests.cluster.membership import test_membership as membership
 from tests.planted.bug import PARTIAL, SEEDS, Bug, case
@@ -86,12 +86,14 @@ def the_dead_stay_members(patch: pytest.MonkeyPatch) -> None:
 
 
 def facts_are_for_the_next_only(patch: pytest.MonkeyPatch) -> None:
-    """Accept news about members, but neither push nor announce it to other peers."""
+    """Accept news about members, but do not push, announce or flood it to other peers."""
     handle = Engine.handle
 
     def passes_news_on(engine: Engine, event: Input, effect: Effect) -> bool:
         if isinstance(effect, io.PushRecords):
             return isinstance(event, io.RecordsReceived) and engine.members.has(effect.digests[0])
+        if isinstance(effect, io.Send) and isinstance(effect.message, MemberStates):
+            return True
         return (
             isinstance(effect, io.Send)
             and isinstance(effect.message, IHave)
