@@ -13,7 +13,7 @@
 import threading
 import time
 from collections.abc import Callable, Generator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
@@ -24,6 +24,7 @@ from node.client.policy import Patience
 from node.client.progress import RECONNECT_S
 from node.client.transfer import file_path
 from node.client.transport import keep_trying
+from node.delivery.failure import Failure
 
 # In a short queue, the copy of a renewed message comes back within this time, and needs its file again.
 _COMES_BACK_S: Final = 3.0
@@ -62,6 +63,7 @@ class Room:
         self._retracts = retracts
         self._shares: set[Share] = set()
         self._renewed_at_s: dict[str, float] = {}  # by `file_path`
+        self._refused: set[str] = set()  # those of these paths whose last lookup in the bucket has failed
         self._lock = threading.Lock()
 
     @contextmanager
@@ -79,7 +81,8 @@ class Room:
         """Count a video that is about to be sent, or raise NoRoom."""
         with self._lock:
             others = [each.unencoded for each in self._shares.copy() if each is not share]
-            if self._renewed_at_s:  # Retracting their files is cheaper than qualities that do not fit.
+            # Retracting the files of renewed messages is cheaper than qualities that do not fit.
+            if set(self._renewed_at_s) - self._refused:
                 others.append(0)
             intake.check_room(size, [each for each in others if each is not None])
             share.unencoded = size
@@ -98,14 +101,20 @@ class Room:
     def retract_renewed(self, intake: Intake) -> None:
         """Retract the files of the messages that were renewed, and have not come back."""
         with self._lock:
+            self._refused.clear()
             for path, at_s in self._renewed_at_s.copy().items():
                 # The thread of an earlier delivery may still be sending the object.
                 has_thread = any(each.path == path for each in self._shares.copy())
                 if has_thread or time.monotonic() < at_s + _COMES_BACK_S:
                     continue
-                with suppress(DeadLetter):
+                try:
                     if file := intake.file_of(intake.find(path)):
                         self._retract(file.id)
+                except DeadLetter:
+                    pass
+                except Failure:  # The bucket may refuse only this object, which must not hold up the others.
+                    self._refused.add(path)
+                    continue
                 self._renewed_at_s.pop(path, None)
 
     def _retract(self, file_id: str) -> None:

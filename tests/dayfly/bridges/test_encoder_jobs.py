@@ -208,6 +208,28 @@ def test_the_file_of_a_renewed_message_stays_until_another_needs_its_room(encode
 
 
 @needs_ffmpeg
+def test_a_renewed_message_whose_object_is_refused_holds_up_no_retraction(encodes, monkeypatch):
+    monkeypatch.setattr(room, "_COMES_BACK_S", 0)
+    raw = Folder("a.mp4", "b.mp4")
+    find = raw.find
+
+    def find_or_refuse(key):
+        if key == "locked.mp4":
+            raise Failure("the bucket answered 403")
+        return find(key)
+
+    raw.find = find_or_refuse
+    with lone_node(*encodes, ROOM_FOR_ONE) as node, command(node, raw, Folder(), retracts=True) as running:
+        first = running.deliver("a.mp4", confirms=False)
+        wait_until(lambda: first.outcomes, "it has an outcome")
+        first.give_back()
+        for path in ("locked.mp4", "a.mp4"):
+            running.encoder.note_renewed(body(path))
+        assert not running.deliver("b.mp4").outcome().is_dead
+        assert names(node) == []
+
+
+@needs_ffmpeg
 def test_the_pause_for_qualities_that_do_not_fit_doubles_and_outlasts_a_delivery(encodes, monkeypatch):
     now_s = 0.0
     monkeypatch.setattr(job, "time", type("Clock", (), {"monotonic": lambda: now_s}))
