@@ -225,6 +225,9 @@ class _Job:
                 self._share.unencoded = stored.size
                 return file.id
             encoder.room.admit(intake, self._share, stored.size)
+            if self._share.returned.is_set():
+                # The other messages have returned too, so the check has kept no room for their qualities.
+                raise _Busy
             encoder.report(f"{self._path}: sending {stored.size:,} bytes to the cluster")
             return intake.send(stored).id
 

@@ -248,6 +248,15 @@ def test_the_pause_for_qualities_that_do_not_fit_doubles_and_outlasts_a_delivery
             now_s = ends_s()
 
 
+def test_a_message_that_has_returned_begins_no_copy():
+    raw, returned = Folder("a.mp4"), threading.Event()
+    stored = raw.find("a.mp4")
+    raw.find = lambda key: returned.set() or stored
+    with lone_node("--encoders=0") as node, command(node, raw) as running:
+        running.encoder.work(body("a.mp4"), returned, pytest.fail)
+    assert raw.reads == 0
+
+
 def test_a_missing_object_waits_only_while_its_folder_is_empty():
     raw = Folder()
     with lone_node("--encoders=0") as node, command(node, raw) as running:
