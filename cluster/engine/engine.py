@@ -544,10 +544,12 @@ class Engine:
                 effects = list[Effect]()
             case m.MemberStates():
                 effects = self._suspicions.received(peer, message, now, floods=self.liveness.uses_facts)
-                if message.complete:
+                # After a split, this may be all that tells a small mesh that it is part of a large cluster.
+                if message.complete or not self.hyparview.partial:
                     self.hyparview.resize(now)
-                    self.liveness.got_whole_list()
                     self._links_changed()
+                if message.complete:
+                    self.liveness.got_whole_list()
                 return effects
             case m.ForwardJoin():
                 effects = self.hyparview.forward_join(peer, message, now)

@@ -120,10 +120,11 @@ def test_no_receipt_omits_a_connected_node_during_a_mass_restart(seed):
             world.host_at(address).crash(power=True)
         world.at(world.now_s + world.rng.uniform(0.1, spread_s), partial(cluster.start, address))
 
-    assert cluster.judge_receipts(25)
+    assert cluster.judge_receipts(15)
 
 
-@pytest.mark.parametrize("seed", seeds(4, quick=0))
+# In seed 7, a new node in a full mesh of four learns of the other side only through a peer.
+@pytest.mark.parametrize("seed", [*seeds(3, quick=0), pytest.param(7, id="mesh", marks=pytest.mark.heavy)])
 def test_no_receipt_omits_a_connected_node_while_a_split_heals(seed):
     cluster = Cluster(seed, 14)
     world = cluster.world
