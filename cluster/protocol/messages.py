@@ -138,7 +138,7 @@ class Bye(msgspec.Struct, frozen=True, array_like=True):
     clock: ClockClaim | None = None
 
 
-class Ping(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+class Ping(msgspec.Struct, frozen=True, array_like=True):
     """Probe the peer, and compare clocks and fingerprints."""
 
     seq: Count  # the answer repeats this number
