@@ -88,6 +88,7 @@ async def failing(writer):
         yield
 
 
+@pytest.mark.heavy
 async def test_a_failed_commit_is_never_a_success(journaled):
     statuses = {}
     async with journaled() as (it, writer):
@@ -130,6 +131,7 @@ async def test_a_failed_commit_is_never_a_success(journaled):
     assert CAUSE in reply
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     "line",
     [
@@ -149,6 +151,7 @@ async def test_an_unsaved_change_of_the_registry_is_never_a_success(journaled, l
     assert statuses == [507, 507]
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("wait", [None, Wait(nodes=2, timeout_s=0)], ids=["plain", "too few nodes"])
 async def test_a_batch_reports_the_failed_commit_of_an_earlier_slice(journaled, wait):
     """The last slice stores nothing. A wait that falls short must not turn the refusal into a 202."""

@@ -11,6 +11,7 @@ from tests.api.live import live, post
 TEXT = "a\u2028b\u2029c\x85d\\\u2028…"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("target", "accept", "field"),
     [

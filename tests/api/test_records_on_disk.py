@@ -55,6 +55,7 @@ async def get(it, *request):
     return await (await it.get(*request)).answer()
 
 
+@pytest.mark.heavy
 async def test_topics_and_values_hold_no_texts(it):
     await get(it, "/v1/topics")
     tracemalloc.start()
@@ -85,6 +86,7 @@ async def test_lists_are_whole_however_short_the_slices_and_read_little_more(it,
     assert [event["id"] for event in events] == [f"logs/{n}" for n in range(COUNT)]
 
 
+@pytest.mark.heavy
 async def test_an_unreadable_disk_gives_an_error_on_each_route(it):
     fill(it.node)
     Reads(it.node.store).fail()
@@ -108,6 +110,7 @@ async def test_current_values_and_new_records_need_no_disk(it):
     assert (await stream.event())["raw"] == "new"
 
 
+@pytest.mark.heavy
 async def test_the_current_value_of_a_silent_sensor_needs_no_disk(it, monkeypatch):
     monkeypatch.setattr(it.node.checks, "takes_values", lambda name: True)
     fill(it.node)
@@ -120,6 +123,7 @@ async def test_the_current_value_of_a_silent_sensor_needs_no_disk(it, monkeypatc
     assert json.loads((await get(it, "/v1/series/home/temp")).body)["id"] == "home/38"
 
 
+@pytest.mark.heavy
 async def test_a_list_that_fails_halfway_ends_with_the_error_and_breaks_off(it):
     fill(it.node)
     reads = Reads(it.node.store)
@@ -164,17 +168,20 @@ async def test_a_list_that_finds_a_damaged_row_breaks_off_and_the_next_one_warns
     assert (again.status, again.headers["dayfly-incomplete"]) == (200, "damaged")
 
 
+@pytest.mark.heavy
 async def test_a_short_poll_that_finds_a_damaged_row_warns(it):
     damage(it.node, "logs/bad")
     assert (await get(it, "/logs/json?poll=1")).headers["dayfly-incomplete"] == "damaged"
 
 
+@pytest.mark.heavy
 async def test_a_poll_over_a_websocket_that_finds_a_damaged_row_ends_with_an_error(it):
     damage(it.node, "logs/bad")
     code, reason = await (await it.websocket("/logs/ws?poll=1")).closed()
     assert (code, "damaged" in reason) == (1013, True)
 
 
+@pytest.mark.heavy
 async def test_the_client_is_told_of_a_damaged_row_late_in_its_list(it, caplog):
     fill(it.node)
     damage(it.node, "logs/bad")
@@ -183,6 +190,7 @@ async def test_the_client_is_told_of_a_damaged_row_late_in_its_list(it, caplog):
     assert "has lost records to a damaged disk" in caplog.text
 
 
+@pytest.mark.heavy
 async def test_an_older_value_in_place_of_a_damaged_one_has_the_warning(it):
     fill(it.node)
     damage(it.node, "home/bad", {"series": "temp"})

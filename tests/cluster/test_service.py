@@ -131,6 +131,7 @@ async def test_a_peer_with_other_settings_is_refused_with_the_reason(
         assert any(words in p.error for p in node.cluster.status().peers)
 
 
+@pytest.mark.heavy
 async def test_refused_peers_do_not_fill_the_log() -> None:
     """Such peers can change their messages and ports as they like. All of them together cause at most
     `REFUSALS_MAX` log lines a minute.
@@ -199,6 +200,7 @@ async def test_a_connection_with_another_protocol_is_closed_at_once(junk: bytes)
         assert held(node) == set()
 
 
+@pytest.mark.heavy
 async def test_a_silent_connection_is_closed_after_the_handshake_timeout(monkeypatch) -> None:
     monkeypatch.setattr("cluster.links.handshake.HANDSHAKE_TIMEOUT_S", 1.0)
     async with running(config()) as node:
@@ -268,6 +270,7 @@ async def test_a_second_address_of_a_linked_peer_is_recognised() -> None:
         assert len(made) == 1
 
 
+@pytest.mark.heavy
 async def test_a_false_claim_that_an_address_is_our_own_is_ignored() -> None:
     """An answer "this address is your own" counts only if it contains our own node id. Otherwise any stranger
     could make us give up a join address.
@@ -460,6 +463,7 @@ async def test_the_next_page_is_asked_for_before_this_one_is_admitted() -> None:
         assert len(node) == len(made)
 
 
+@pytest.mark.heavy
 async def test_a_peer_that_never_reads_is_dropped_and_others_are_served() -> None:
     """A peer that does not read fills only its own send queue. Other peers get every record at once."""
     async with running(config()) as node:
@@ -521,6 +525,7 @@ async def test_an_impossible_address_from_a_peer_does_no_harm(address: str) -> N
         await until(lambda: held(node) == {"id1"}, "the node still stores records")
 
 
+@pytest.mark.heavy
 @pytest.mark.usefixtures("patient_goodbye")
 async def test_a_node_that_stops_first_sends_all_accepted_records() -> None:
     """A node that stops first sends all records that are still in its queues."""
@@ -574,6 +579,7 @@ async def test_a_node_that_is_stopping_accepts_no_peer() -> None:
         assert (refusal.code, refusal.reason) == ("failed", "the node is shutting down")
 
 
+@pytest.mark.heavy
 @pytest.mark.usefixtures("patient_goodbye")
 async def test_last_records_arrive_even_if_the_peer_keeps_sending() -> None:
     """If a socket is closed while it holds unread data, the system discards what the other end has not

@@ -56,6 +56,7 @@ def law(heavy_examples=20, **strategies):
     return decorate
 
 
+@pytest.mark.heavy
 @law(records=conflicting, data=st.data())
 def test_any_order_and_repetition_of_records_ends_in_the_same_state(
     make: MakeStore, records: list[Record], data: st.DataObject
@@ -72,6 +73,7 @@ def test_any_order_and_repetition_of_records_ends_in_the_same_state(
             assert store.statistics().bytes == sum(r.size_bytes for r in kept.values())
 
 
+@pytest.mark.heavy
 @law(slices=st.lists(conflicting, max_size=3), first_stays=st.booleans(), data=st.data())
 def test_add_many_gives_the_same_result_as_add_for_each(
     make: MakeStore, slices: list[list[Record]], first_stays: bool, data: st.DataObject
@@ -181,6 +183,7 @@ actions = st.lists(
 )
 
 
+@pytest.mark.heavy
 @law(heavy_examples=60, script=actions)
 def test_a_store_answers_like_a_dict_under_any_clock(
     make: MakeStore, script: list[tuple[str, int, str | None]]
@@ -207,6 +210,7 @@ def test_a_store_answers_like_a_dict_under_any_clock(
         assert len(store.window(b"", b"\xff" * 40)) == 0
 
 
+@pytest.mark.heavy
 @law(
     script=st.lists(st.tuples(st.integers(0, 9), st.sampled_from("abcdefgh"), st.integers(0, 3)), max_size=60)
 )

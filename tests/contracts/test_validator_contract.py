@@ -98,6 +98,7 @@ def test_it_has_a_short_plain_name(validator: Validator, accepted: Record) -> No
 # Drawing a record costs far more than checking it, so all validators share the examples of these tests.
 
 
+@pytest.mark.heavy
 @given(record=records, wall_ms=walls)
 def test_an_objection_has_a_known_code_and_a_reason(record: Record, wall_ms: int) -> None:
     """Every code belongs to an HTTP status from 400 to 499. No record makes a validator raise."""
@@ -111,6 +112,7 @@ def test_an_objection_has_a_known_code_and_a_reason(record: Record, wall_ms: int
             assert "\n" not in verdict.reason, name
 
 
+@pytest.mark.heavy
 @given(record=records, wall_ms=walls)
 def test_the_same_record_and_time_give_the_same_verdict(record: Record, wall_ms: int) -> None:
     """All nodes must come to the same verdict. So it must not depend on earlier records or on the
@@ -124,6 +126,7 @@ def test_the_same_record_and_time_give_the_same_verdict(record: Record, wall_ms:
         assert say(copy.deepcopy(validator).check(twin, wall_ms)) == first, name
 
 
+@pytest.mark.heavy
 @given(some=st.lists(st.just(None) | records, max_size=4), wall_ms=st.just(T0) | walls)
 def test_check_many_gives_the_same_verdicts_as_check(some: list[Record | None], wall_ms: int) -> None:
     """A validator that checks many records at once must not accept any that `check` would refuse."""
@@ -156,6 +159,7 @@ def test_check_reads_no_clock(validator: Validator, accepted: Record) -> None:
     assert asked == []
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("validator", "good"), SIGNED.values(), ids=SIGNED.keys())
 @given(data=st.data())
 def test_a_signature_is_valid_only_for_its_id_and_raw(

@@ -49,6 +49,7 @@ def test_a_validator_of_your_own() -> None:
     assert listed == """the second node has ['{"celsius": 21.4}']"""
 
 
+@pytest.mark.heavy
 def test_the_engine_driven_by_hand() -> None:
     """In the example, a record that is posted to one node arrives at the other."""
     assert run_in_checkout("engine_by_hand.py").endswith("b holds ['hello']\n")

@@ -77,6 +77,7 @@ def test_the_commands_work_when_typed_twice(nodes: Cluster, installed: Installed
         process.terminate()
 
 
+@pytest.mark.heavy
 def test_the_subscriber_prints_what_is_posted_to_another_node(nodes: Cluster) -> None:
     first, second, third = nodes.nodes
     (code,) = blocks("python")

@@ -6,6 +6,7 @@ import socket
 import subprocess
 import sys
 
+import pytest
 import trio
 from structlog.testing import capture_logs
 
@@ -52,6 +53,7 @@ with logging_to_stderr("json", "info"):
 """
 
 
+@pytest.mark.heavy
 def test_trio_logs_it_only_once_for_the_peer_port():
     ended = subprocess.run([sys.executable, "-c", PEER_PORT], cwd=ROOT, capture_output=True, check=True)
     assert ["EMFILE" in json.loads(line)["event"] for line in ended.stderr.splitlines()] == [True]

@@ -62,6 +62,7 @@ def test_the_client_gets_the_refusal(scheme):
     assert refused.value.status == 413
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 def test_a_target_gets_the_refusal(scheme):
     with refusing(scheme) as url, pytest.raises(NodeRefused) as refused:

@@ -42,6 +42,7 @@ def test_a_welcome_that_cannot_be_loaded_refuses_the_guest_and_spares_the_node()
     assert "restart it" in reply.refusal
 
 
+@pytest.mark.heavy
 async def test_an_encoder_that_cannot_be_loaded_ends_the_try_and_not_the_node(monkeypatch):
     for module in ("node.apps.media.probe", "node.apps.media.encoder"):
         monkeypatch.setitem(sys.modules, module, None)

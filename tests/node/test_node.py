@@ -86,6 +86,7 @@ async def test_an_application_that_would_never_run_is_refused(node):
             node.add(Application())
 
 
+@pytest.mark.heavy
 @pytest.mark.part_fails
 def test_an_application_that_cannot_answer_fails_neither_a_post_nor_a_link(node):
     class Broken(Application):
@@ -256,6 +257,7 @@ async def test_while_fifty_thousand_expire_at_once_others_are_served_between_the
     assert sum(slices) == 50_000
 
 
+@pytest.mark.heavy
 async def test_the_sweep_wakes_for_the_end_of_the_oldest_record(
     node: Node, clock: Clock, autojump_clock: trio.testing.MockClock
 ) -> None:

@@ -75,6 +75,7 @@ def post(old, new):
     return send
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("kind", [JSON, NDJSON])
 def test_a_field_beside_raw(post, kind):
     for fields, ignored, attributes in FIELDS:
@@ -99,6 +100,7 @@ async def test_a_field_of_a_websocket_message():
         assert it.node.admission.totals["rejected"] == 0
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("route", ["/v1/records", "/v1/files"])
 def test_a_parameter_or_header_beside_a_body(post, route):
     for query, headers, ignored, attributes in BESIDE:

@@ -4,6 +4,8 @@ import json
 import subprocess
 import sys
 
+import pytest
+
 from tests.processes import ROOT
 
 PROBE = """
@@ -42,6 +44,7 @@ def test_child():
 """
 
 
+@pytest.mark.heavy
 def test_delays_reach_a_child_and_follow_from_the_seed(tmp_path):
     """The child's environment is replaced, as a node's is. The first seed that fails ends the run."""
     (tmp_path / "test_child.py").write_text(TEST)

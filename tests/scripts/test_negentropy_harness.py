@@ -144,6 +144,7 @@ def test_bytes_that_are_no_text_are_a_bad_line() -> None:
     assert result.stderr.startswith(b"line 1: not a command")
 
 
+@pytest.mark.heavy
 def test_the_largest_timestamp_is_accepted() -> None:
     """An item may have the time 2^64 - 2. The next number means infinity."""
     result = run(f"item,{2**64 - 2},{ID}\nseal\ninitiate\nmsg,6100000200\n")
@@ -159,6 +160,7 @@ def test_a_bad_frame_limit_is_a_usage_error(limit: str) -> None:
     assert "FRAMESIZELIMIT" in result.stderr
 
 
+@pytest.mark.heavy
 def test_help_teaches_every_command_and_answer() -> None:
     """`--help` must explain everything that the other side of the protocol needs."""
     result = run("", "--help")
@@ -167,6 +169,7 @@ def test_help_teaches_every_command_and_answer() -> None:
         assert word in result.stdout
 
 
+@pytest.mark.heavy
 def test_an_unknown_argument_is_a_usage_error() -> None:
     """The exit code is 2, as for every wrong command line."""
     assert run("", "--nonsense").returncode == 2

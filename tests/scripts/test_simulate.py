@@ -29,6 +29,7 @@ def run(*arguments: str, hash_seed: str = "0") -> "subprocess.CompletedProcess[s
     )
 
 
+@pytest.mark.heavy
 def test_seeds_that_hold_end_with_figures_and_exit_code_0() -> None:
     """The result is a table on standard output, and nothing on standard error."""
     ended = run("--seeds", "3-5", "--nodes", "3", "--records", "10")

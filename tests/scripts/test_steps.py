@@ -47,6 +47,7 @@ def run(tmp_path):
     return run
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("fails", "step"),
     [("--platform darwin", "mypy"), ("--ignore", "most tests"), ("--timeout", "simulators")],
@@ -58,6 +59,7 @@ def test_a_long_run_goes_on_after_a_failed_step_and_names_it_last(run, fails, st
     assert done.stderr.splitlines()[-1] == f"== FAILED: {step}"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("fails", "status"), [("nothing at all", 0), ("--ignore", 1), ("javascript", 1)])
 def test_ci_ends_with_the_time_of_each_step(run, fails, status):
     done = run(script=".ci/run", fails=fails)
@@ -67,11 +69,13 @@ def test_ci_ends_with_the_time_of_each_step(run, fails, status):
     assert "in all" in total
 
 
+@pytest.mark.heavy
 def test_only_a_release_draws_new_examples(run):
     assert run("--all", fails="profile=random").returncode == 0
     assert run("--release", fails="profile=random").returncode == 1
 
 
+@pytest.mark.heavy
 def test_the_tests_of_the_tools_run_on_request_and_before_a_release(run):
     assert PLANTED not in run("--all").stdout
     for task in ("--tools", "--release"):
@@ -79,6 +83,7 @@ def test_the_tests_of_the_tools_run_on_request_and_before_a_release(run):
         assert run(task, fails=PLANTED).returncode == 1
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("fails", "step"), [("mypy", "mypy"), ("pytest", "quick tests")])
 def test_a_quick_run_reports_both_types_and_tests(run, fails, step):
     done = run(fails=f"-m {fails}")
@@ -87,6 +92,7 @@ def test_a_quick_run_reports_both_types_and_tests(run, fails, step):
     assert done.stderr.splitlines()[-1] == f"== FAILED: {step}"
 
 
+@pytest.mark.heavy
 def test_the_hosted_jobs_together_run_each_command_once(run):
     workflow = yaml.safe_load((ROOT / ".github/workflows/test.yml").read_text())
     jobs = [run(*job.split()) for job in workflow["jobs"]["all"]["strategy"]["matrix"]["arguments"]]
@@ -94,6 +100,7 @@ def test_the_hosted_jobs_together_run_each_command_once(run):
     assert commands(*jobs) == commands(run("--all"), run("--tools"))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("arguments", [["--all"], ["--all", "-k", "frozen"]])
 def test_a_long_run_gives_pytest_a_path_or_marks_because_it_would_leave_out_the_heavy_tests(run, arguments):
     calls = [line.partition("-m pytest")[2] for line in commands(run(*arguments)) if "-m pytest" in line]

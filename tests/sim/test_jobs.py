@@ -55,6 +55,7 @@ def test_three_nodes_share_twenty_videos_and_encode_each_once() -> None:
     assert took_s[1] <= 0.4 * took_s[0]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("fault", ["kill", "power", "freeze"])
 def test_another_node_finishes_within_a_minute_plus_the_work(fault: str) -> None:
     world, nodes = started()
@@ -67,6 +68,7 @@ def test_another_node_finishes_within_a_minute_plus_the_work(fault: str) -> None
     assert world.run_until(lambda: not violations(world), 90, every_s=1), violations(world)
 
 
+@pytest.mark.heavy
 def test_a_node_that_is_stopped_hands_over_at_once_and_uses_up_no_try() -> None:
     world, nodes = started(5)
     nodes[0].upload("video", 20)
@@ -76,6 +78,7 @@ def test_a_node_that_is_stopped_hands_over_at_once_and_uses_up_no_try() -> None:
     until(world, "ready", 25)
 
 
+@pytest.mark.heavy
 def test_a_video_that_kills_its_encoder_is_dead_after_three_nodes_have_tried_and_can_be_retried() -> None:
     world, nodes = started()
     nodes[0].upload("poison", 1)
@@ -103,6 +106,7 @@ def test_a_file_that_is_no_video_is_dead_at_once_and_causes_no_cooldown() -> Non
     assert (world.totals["encoded"], node.scheduler.cooldown_until_s) == (4, 0)
 
 
+@pytest.mark.heavy
 def test_a_failing_node_cools_down_for_a_while() -> None:
     world, (failing, _) = started(2)
     failing.broken = True
@@ -248,6 +252,7 @@ def test_a_free_node_fetches_videos_and_one_without_a_source_blocks_nothing() ->
     assert [node.statuses()[id].state for id in ("lost", "video")] == ["waiting", "ready"]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("part", ["/out/", "/done/"])
 def test_a_video_is_encoded_again_if_its_files_died_with_their_node(part: str) -> None:
     world, nodes = started()
@@ -262,6 +267,7 @@ def test_a_video_is_encoded_again_if_its_files_died_with_their_node(part: str) -
     assert not violations(world)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("case", "attempt"), [("dead", "2-"), ("alive", "1-"), ("full store", "1-")])
 def test_a_result_whose_file_has_no_record_is_replaced_only_if_that_cannot_come(
     case: str, attempt: str, monkeypatch: pytest.MonkeyPatch
@@ -291,6 +297,7 @@ def test_a_video_is_encoded_again_if_a_file_of_its_result_was_retracted() -> Non
     assert not violations(world)
 
 
+@pytest.mark.heavy
 def test_a_whole_result_replaces_an_earlier_one_that_lacks_a_file() -> None:
     world, nodes = started()
     nodes[0].upload("video", 20)
@@ -303,6 +310,7 @@ def test_a_whole_result_replaces_an_earlier_one_that_lacks_a_file() -> None:
     assert (world.totals["encoded"], violations(world)) == (2, [])
 
 
+@pytest.mark.heavy
 def test_a_short_lived_video_that_loses_its_id_stays_as_a_version_until_it_expires() -> None:
     world, nodes = started(2)
     world.sides = {nodes[0].address: 1}

@@ -46,6 +46,7 @@ def test_most_entries_of_a_join_leave_the_roster_alone(monkeypatch):
     assert sum(roster in older for roster in updated) < OLDER * OLDER * 3 / 4
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("is_star", [False, True])
 def test_pings_repair_lost_entries_without_a_table_on_each_link(is_star):
     world, lines = settled(is_star=is_star)
@@ -76,6 +77,7 @@ def test_a_death_is_heard_of_past_a_link_that_has_failed_unnoticed():
     assert home.node_id in observer.engine.roster.departed
 
 
+@pytest.mark.heavy
 def test_only_a_few_nodes_tell_the_rest_of_a_newcomer():
     lines = []
     world = World(1, (0.001, 0.01), multicast=False, watch=lines.append)

@@ -18,7 +18,7 @@ def linked(*offsets_ms: int, delay_s: tuple[float, float], ttl_ms: int) -> World
     return world
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("offsets_ms", "delay_s", "seconds"),
     [

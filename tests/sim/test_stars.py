@@ -10,6 +10,7 @@ from tests.sim.star import Star, walls_between
 MESH = (8, 6)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("sites", "servers", "nodes_each"), [(9, 1, 1), (8, 2, 1), (4, 2, 2)])
 def test_a_star_keeps_its_links_also_after_a_restart_of_its_server(sites, servers, nodes_each):
     star = Star(sites, servers, nodes_each, MESH)
@@ -23,6 +24,7 @@ def test_a_star_keeps_its_links_also_after_a_restart_of_its_server(sites, server
         star.restart_server()
 
 
+@pytest.mark.heavy
 def test_a_star_whose_sites_come_to_reach_each_other_takes_partial_views():
     star = Star(9, mesh=MESH)
     star.world.run(5)
@@ -84,6 +86,7 @@ def test_a_site_of_two_nodes_tries_a_hidden_server_when_the_first_dies():
     assert star.world.run_until(lambda: all(second.node_id in site.links for site in star.sites), 25, 1)
 
 
+@pytest.mark.heavy
 def test_sites_that_can_reach_each_other_again_link():
     star, site = settled(2)
     star.world.walls.clear()

@@ -128,6 +128,7 @@ def run_story(seed):
         assert set(host.table) == set(world.living()[0].table), seed
 
 
+@pytest.mark.heavy
 def test_one_seed():
     for seed in range(1):
         run_story(seed)

@@ -1,5 +1,7 @@
 """Test short TTLs and tombstones in cases that random seeds seldom meet."""
 
+import pytest
+
 from tests.sim.checks import different, sync_rounds
 from tests.sim.host import Host
 from tests.sim.world import Machine, World
@@ -30,6 +32,7 @@ def test_a_node_that_was_cut_off_is_told_of_tombstones_that_end_soon() -> None:
     assert one.page() == other.page() != []
 
 
+@pytest.mark.heavy
 def test_the_ends_of_short_lives_are_not_taken_for_differences() -> None:
     """The clocks differ by 50 s, so records leave the stores at different moments. Once the last one is
     posted, no reconciliation must start.

@@ -99,6 +99,7 @@ def test_symbolic_links_are_not_followed(tmp_path: Path) -> None:
     assert victim.read_text() == "mine"
 
 
+@pytest.mark.heavy
 def test_a_second_process_is_refused(tmp_path: Path) -> None:
     """The error names the directory and the other process. When that process is killed, the directory is free
     again.
@@ -134,6 +135,7 @@ def test_a_directory_that_is_a_file_is_refused(tmp_path: Path) -> None:
     assert path.read_text() == "x"
 
 
+@pytest.mark.heavy
 def test_a_directory_without_permission_is_refused() -> None:
     """The error names the user and the path. No file is created."""
     nobody = 65534
@@ -220,6 +222,7 @@ def seen_by_another_program(path: Path) -> str:
     return subprocess.run(look, capture_output=True, text=True, timeout=60, check=True).stdout.strip()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("damaged", [False, True])
 def test_no_other_program_can_open_the_journal(tmp_path: Path, damaged: bool) -> None:
     """If another program could open the journal, SQLite would delete the log when that program closes it. The

@@ -102,7 +102,7 @@ class IndexMachine(RuleBasedStateMachine):
 
 
 IndexMachine.TestCase.settings = settings(stateful_step_count=30)
-test_an_index_answers_like_a_sorted_list = IndexMachine.TestCase
+test_an_index_answers_like_a_sorted_list = pytest.mark.heavy(IndexMachine.TestCase)
 
 
 @pytest.mark.heavy
@@ -135,6 +135,7 @@ def test_keys_added_in_order_fill_their_chunks() -> None:
     assert len(index._chunks) == 10
 
 
+@pytest.mark.heavy
 def test_only_a_few_chunks_are_lists() -> None:
     """The garbage collector visits lists, but not tuples of bytes. So its pauses do not grow with the number
     of keys.

@@ -67,6 +67,7 @@ def test_valid_addresses_are_read_from_a_strange_file(
     assert read_peers(path) == peers
 
 
+@pytest.mark.heavy
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(at=st.integers(0, 10_000), byte=st.integers(0, 255), cut=st.booleans())
 def test_a_damaged_file_never_fails(tmp_path: Path, at: int, byte: int, cut: bool) -> None:

@@ -152,7 +152,6 @@ def _up(node: NodeProcess) -> bool:
         return False
 
 
-@pytest.mark.heavy
 def test_killed_nodes_come_back_and_the_others_never_pause() -> None:
     """Nodes are killed with `kill -9` one after another, while clients post. Each has all records again after
     its restart."""
@@ -242,7 +241,6 @@ def test_two_nodes_with_different_raws_for_one_id_agree_once_they_meet() -> None
         assert totals[1] == 1, "the node that held the losing record reports it"
 
 
-@pytest.mark.heavy
 def test_records_vanish_everywhere_at_the_end_of_their_life() -> None:
     """Records live six seconds in this test. Soon after that the list is empty on every node and stays
     empty."""

@@ -57,6 +57,7 @@ def nodes(home: Path) -> Iterator[list[NodeProcess]]:
         assert not any("failed" in node.log.read_text() for node in c.nodes)
 
 
+@pytest.mark.heavy
 def test_a_file_reaches_every_node_and_leaves_every_disk(nodes: list[NodeProcess], home: Path) -> None:
     for number, origin in enumerate(nodes[:3]):  # each link was dialled by only one of its ends
         id, data = f"round/{number}", noise(2 * MIB + number)

@@ -3,9 +3,12 @@
 import socket
 import time
 
+import pytest
+
 from tests.processes import cluster, free_port, wait_until
 
 
+@pytest.mark.heavy
 def test_nodes_with_another_ttl_are_held_even_together_and_an_undo_has_all_records():
     addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
     joins = [word for address in addresses for word in ("--join", address)]

@@ -97,6 +97,7 @@ def test_only_the_32_hex_digits_themselves_pass(signature: str) -> None:
     assert (verdict.outcome, verdict.code) == (Outcome.REJECT, "bad-signature")
 
 
+@pytest.mark.heavy
 @given(st.text(st.characters(exclude_categories=["Cs"]), min_size=1), st.data())
 def test_a_signature_passes_until_one_digit_is_changed(raw: str, data: st.DataObject) -> None:
     good = sign(raw)

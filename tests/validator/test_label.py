@@ -49,6 +49,7 @@ def test_all_nodes_compute_the_same_digest(raw: str, label: str, digest: str) ->
     assert records[0].ends_at(DAY_MS) == T0 + ttl_ms
 
 
+@pytest.mark.heavy
 @given(st.dictionaries(st.sampled_from([name for name in LABEL_NAMES if name != "ttl"]), values))
 def test_a_label_can_be_read_back(attributes: dict[str, str]) -> None:
     """A label that a client may send is one that nodes accept from each other."""

@@ -31,12 +31,14 @@ def parse_canonical(data: bytes) -> Facts:
     return found[0], found[1], found[2], time_stamp
 
 
+@pytest.mark.heavy
 @given(facts)
 def test_canonical_bytes_can_be_read_back(f: Facts) -> None:
     """If the bytes can always be read back, two different records never have the same bytes."""
     assert parse_canonical(canonical_bytes(*f)) == f
 
 
+@pytest.mark.heavy
 @given(facts, facts)
 def test_records_are_equal_exactly_when_their_keys_are(f: Facts, g: Facts) -> None:
     assert (Record.of(*f).key == Record.of(*g).key) == (f == g)
@@ -51,6 +53,7 @@ def test_moving_a_character_between_fields_changes_the_digest() -> None:
     assert len(digests) == 4
 
 
+@pytest.mark.heavy
 @given(st.lists(facts, max_size=8))
 def test_keys_order_records_by_time_and_then_by_digest(many: list[Facts]) -> None:
     records = [Record.of(*f) for f in many]
@@ -109,11 +112,13 @@ def test_the_case_of_a_signature_is_part_of_the_record() -> None:
     assert Record.of("a", "b", "ABC", 1).digest != Record.of("a", "b", "abc", 1).digest
 
 
+@pytest.mark.heavy
 @given(facts)
 def test_a_records_size_is_that_of_its_texts_in_utf8(f: Facts) -> None:
     assert Record.of(*f).size_bytes == sum(len(t.encode()) for t in f[:3])
 
 
+@pytest.mark.heavy
 @given(facts, st.integers(-5, TIME_STAMP_MAX + 5))
 def test_a_bound_separates_records_before_a_time_from_the_others(f: Facts, time_stamp: int) -> None:
     """`key_bound` turns a time into a bound for keys. A time that is out of range gives the nearest possible

@@ -162,6 +162,7 @@ def test_different_keys_give_a_different_name() -> None:
 # --- key lines --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @given(
     st.sampled_from([HMAC, PUBLISHER, PUBLIC]),
     st.from_regex(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", fullmatch=True),

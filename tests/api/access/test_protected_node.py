@@ -95,6 +95,7 @@ def test_a_handshake_without_credentials_is_refused(node: NodeProcess) -> None:
     assert answer.status == 401
 
 
+@pytest.mark.heavy
 def test_the_commands_bring_credentials(node: NodeProcess, tmp_path: Path) -> None:
     """The commands take credentials from an option, a file or the environment.
 
@@ -138,6 +139,7 @@ def test_wrong_options_are_refused_before_anything_is_sent(options: tuple[str, .
     assert said in refused.err
 
 
+@pytest.mark.heavy
 def test_too_many_wrong_passwords_are_429() -> None:
     """After too many wrong passwords, a client gets status 429 for a while, even with the right one."""
     with lone_node("--write-token", PEN) as node:
@@ -152,6 +154,7 @@ def test_too_many_wrong_passwords_are_429() -> None:
         assert node.log.read_text().count("wrong password or token") == 1
 
 
+@pytest.mark.heavy
 def test_posts_beyond_the_rate_are_told_when_to_come_back() -> None:
     """The rate limit counts each record of a batch, on the fast path and elsewhere. Reading still works."""
     with lone_node("--post-rate", "2") as node:

@@ -61,6 +61,7 @@ def test_only_a_trusted_proxy_can_claim_https() -> None:
     ]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("fast", [True, False])
 async def test_loopback_under_the_machines_name_is_not_spared_the_rate_limit(fast, monkeypatch) -> None:
     monkeypatch.setattr("api.access.rules.POSTS_PER_S", 0.001)

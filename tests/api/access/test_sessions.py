@@ -49,6 +49,7 @@ async def who(node, jar):
     return view["kind"] or view["ended"]
 
 
+@pytest.mark.heavy
 async def test_a_cookie_has_the_rights_of_its_secret():
     async with closed() as node:
         post(node.node, "x", "b/1")
@@ -74,6 +75,7 @@ async def test_a_cookie_has_the_rights_of_its_secret():
         assert (await log_in(node, "x" * 5000)).status == 413
 
 
+@pytest.mark.heavy
 async def test_the_pages_are_public_and_get_no_basic_challenge():
     async with closed() as node:
         for path in ("/", "/static/main.js", "/testpage", "/play/a.mp4", "/v1/session"):
@@ -195,6 +197,7 @@ async def test_an_account_uploads_and_watches_videos_for_30_minutes(skip):
         assert await status(node, "GET", "/videos/film", session) == 401
 
 
+@pytest.mark.heavy
 async def test_an_account_watches_its_upload_on_the_same_connection():
     async with closed() as node:
         head = f"HTTP/1.1\r\nHost: 127.0.0.1\r\n{await account(node)}\r\n"

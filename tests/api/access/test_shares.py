@@ -48,6 +48,7 @@ def few_uploads(monkeypatch):
     monkeypatch.setattr("api.apps.files.tus.RESUMABLE_MAX", 4, raising=False)
 
 
+@pytest.mark.heavy
 async def test_unfinished_uploads(few_uploads):
     async with private_node() as endpoints:
         token = await endpoints.token(post=("in/",))
@@ -57,6 +58,7 @@ async def test_unfinished_uploads(few_uploads):
         assert statuses == [201] * 3 + [503] * 2
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("anonymous", [False, True])
 async def test_revoking_deletes_the_unfinished_uploads_of_that_token(anonymous):
     async with private_node() as endpoints:
@@ -96,6 +98,7 @@ async def test_bodies(monkeypatch):
         await owner_is_served(endpoints)
 
 
+@pytest.mark.heavy
 async def test_redis_patterns():
     async def subscribe(first):
         client = await RawClient.connect(endpoints.redis_port, GREEDY)
@@ -116,6 +119,7 @@ async def test_redis_patterns():
             await client.stream.aclose()
 
 
+@pytest.mark.heavy
 async def test_logins(monkeypatch):
     async def log_in(client):
         statuses.append((await client.answer()).status)

@@ -78,6 +78,7 @@ async def test_a_job_by_name_takes_the_token_s_own_file_and_shows_it_only_to_rea
     assert [job["id"] for job in (await endpoints.json("GET /v1/jobs", ADMIN))["jobs"]] == ["in/a.bin"]
 
 
+@pytest.mark.heavy
 async def test_only_a_token_with_the_extra_right_reaches_ffmpeg(endpoints):
     token = await endpoints.token(read=ALL, post=IN)
     await endpoints.json("PUT /v1/files/in/put.mp4", token, b"1")
@@ -100,6 +101,7 @@ async def test_only_a_token_with_the_extra_right_reaches_ffmpeg(endpoints):
     assert (await endpoints.json("GET /v1/videos/in/allowed.mp4", token))["state"] == "waiting"
 
 
+@pytest.mark.heavy
 async def test_an_upload_says_that_its_video_is_not_encoded(endpoints):
     for name, encode, query, warns in (
         ("a.mp4", False, "", True),
@@ -171,6 +173,7 @@ async def test_an_upload_belongs_to_its_creator(endpoints):
     assert (await running.ask(b"b")).status == 204  # the other token has not even interrupted it
 
 
+@pytest.mark.heavy
 async def test_a_token_that_only_posts_never_listens(endpoints):
     token = await endpoints.token(post=IN)
     old = await endpoints.websocket("/websocket?since=all", *bearer(token))
@@ -231,6 +234,7 @@ async def test_the_token_of_an_account_works(endpoints):
     assert (await endpoints.json("GET /v1/account", given["token"]))["username"] == "home"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("end", ["revocation", "expiry"])
 async def test_the_end_of_a_token_cuts_what_is_running(endpoints, end, monkeypatch):
     """Nobody stays connected after a revocation or an expiry."""
@@ -335,6 +339,7 @@ async def test_the_command_of_ntfy_with_a_limited_token(endpoints, tmp_path):
     assert "hello" not in (await ntfy("subscribe", "--poll", f"--token={poster}", f"{url}/in")).stdout
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("protocol", [2, 3])
 async def test_redis_py_with_a_limited_token(endpoints, protocol):
     connect = partial(redis.Redis, "127.0.0.1", endpoints.redis_port, socket_timeout=60, protocol=protocol)

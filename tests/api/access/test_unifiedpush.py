@@ -15,6 +15,7 @@ JSON = "Content-Type: application/json"
 NO_PREFIXES = {"read": [], "post": [], "retract": []}
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("path", [(), ("Connection: te",)], ids=["fast", "quart"])
 async def test_a_sender_needs_no_token(path):
     async with private_node() as endpoints:

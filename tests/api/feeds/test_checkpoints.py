@@ -43,6 +43,7 @@ async def read_and_leave(first, second, selection="prefix=a/"):
     return events[-1]
 
 
+@pytest.mark.heavy
 async def test_another_node_sends_only_what_the_reader_lacks():
     async with live() as first, live() as second:
         last = await read_and_leave(first, second)
@@ -68,6 +69,7 @@ async def test_a_checkpoint_ignores_the_order_and_the_overlaps_of_prefixes():
         assert (reset["partial"], late["id"], new["id"]) == (True, "a/late", "a/new")
 
 
+@pytest.mark.heavy
 async def test_without_a_fitting_checkpoint_all_is_replayed():
     async with live() as first, live() as second:
         last = await read_and_leave(first, second)

@@ -15,6 +15,7 @@ NOW_MS = 1_800_000_000_000
 boots = st.text("0123456789abcdef", min_size=12, max_size=12)
 
 
+@pytest.mark.heavy
 @given(boots, st.integers(0, 10**18 - 1), st.integers(0, 10**15 - 1))
 def test_a_cursor_comes_back_as_the_position_it_was_made_of(boot: str, seq: int, floor_ms: int) -> None:
     assert parse_since(make_cursor(boot, seq, floor_ms), boot, NOW_MS, 7) == Position(seq, floor_ms)

@@ -18,6 +18,7 @@ def ready(monkeypatch):
     monkeypatch.setattr(ClusterService, "ready", True)
 
 
+@pytest.mark.heavy
 async def test_no_cursor_of_a_feed_from_now_replays_older_records() -> None:
     async with live() as a, live() as b:
         a.node.submit_many([PostedRecord("old")] * 300)  # their stamps run ahead of the clock

@@ -65,6 +65,7 @@ async def test_readers_with_different_floors_share_one_encoding(monkeypatch):
         assert [(await stream.event())["raw"] for stream in streams] == ["late", "late", "last"]
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.also_https(quick=True)
 @pytest.mark.parametrize("taken", [0, 7])
 async def test_the_readers_task_sends_what_the_socket_did_not_take(monkeypatch, taken):
@@ -111,6 +112,7 @@ async def test_a_bug_in_one_feed_ends_only_that_feed(monkeypatch):
             await client.until(b"hello")
 
 
+@pytest.mark.heavy
 async def test_keepalives_on_request_come_between_records_and_tell_of_trouble(virtual_clock):
     async with live(records_max="3") as it:
         stream = await it.stream("?keepalive=2")

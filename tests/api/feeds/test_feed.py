@@ -8,6 +8,7 @@ import json
 from contextlib import closing
 from itertools import pairwise
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -60,6 +61,7 @@ async def test_readers_at_one_place_get_the_same_bytes() -> None:
     assert one.data == three.data == text_frame(b"x")
 
 
+@pytest.mark.heavy
 async def test_chunks_are_shared_up_to_a_memory_limit() -> None:
     """If all chunks fit the memory limit exactly, every one is reused.
 
@@ -163,6 +165,7 @@ async def test_a_prefix_that_matches_a_random_id_shows_no_event_about_a_value_of
     ]
 
 
+@pytest.mark.heavy
 @given(st.lists(st.integers(0, 9)), st.integers(1, 5), st.integers(1, 4))
 def test_every_notice_is_read_once_or_counted_as_gone(added: list[int], kept: int, at_once: int) -> None:
     notices, read, gone, number, total = Notices(kept), 0, 0, 0, 0

@@ -103,6 +103,7 @@ async def test_large_chunks_wait_for_room_and_small_ones_do_not(monkeypatch, aut
         assert trio.current_time() == 5
 
 
+@pytest.mark.heavy
 async def test_a_crowd_subscribes_at_once_past_the_limits_of_requests():
     limits = replace(AUTO_LIMITS, requests_max=4, connections_per_address_max=2)
     async with live(limits, FeedLimits.within(limits)) as it:

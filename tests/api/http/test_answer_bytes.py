@@ -55,7 +55,7 @@ async def polls_are(it, count):
     await eventually(lambda: it.feeds.statistics.open["poll"] == count)
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "first", [("/v1/records",), ("/v1/records", NDJSON), ("/v1/records/huge/1",), ("/listAllRecentData",)]
 )
@@ -79,6 +79,7 @@ async def test_large_answers_are_refused_while_stalled_readers_have_the_room(fir
         assert (await ask(it, "/v1/records/medium/1")).status == 200
 
 
+@pytest.mark.heavy
 async def test_one_address_cannot_take_all_the_room_and_static_files_need_none():
     async with crowded() as it:
         post(it.node, HUGE)
@@ -89,6 +90,7 @@ async def test_one_address_cannot_take_all_the_room_and_static_files_need_none()
         assert (static.status, len(static.body) > 64 * 1024) == (200, True)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("target", ["/v1/records", "/listAllRecentData"])
 async def test_a_list_that_has_begun_waits_for_room_and_loses_nothing(target, monkeypatch):
     waiting = trio.Event()
@@ -134,6 +136,7 @@ async def test_a_long_poll_waits_for_room_unless_its_answer_is_small(accept):
         await eventually(lambda: it.feeds.outgoing.total == 0)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("accept", [JSON, NDJSON])
 @pytest.mark.parametrize("end", ["wait", "stop", "half-close"])
 async def test_a_long_poll_without_room_ends_with_503_and_no_empty_page(accept, end):
@@ -151,6 +154,7 @@ async def test_a_long_poll_without_room_ends_with_503_and_no_empty_page(accept, 
         assert (answer.status, json.loads(answer.body)["code"]) == (503, "busy")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("target", ["/v1/records", "/v1/series"])
 async def test_a_page_ends_before_its_records_exceed_the_limit_as_json(target):
     async with crowded() as it:

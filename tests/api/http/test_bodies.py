@@ -78,6 +78,7 @@ async def test_a_client_that_sends_20_mib_before_it_reads_sees_the_413(scheme) -
         await server.all_closed()
 
 
+@pytest.mark.heavy
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
 @pytest.mark.also_https
 async def test_curl_that_sends_20_mib_sees_the_413(scheme) -> None:
@@ -115,6 +116,7 @@ async def test_a_welcome_client_that_waits_for_100_gets_it() -> None:
         assert (await client.ask(post(b"def", "/records"))).status == 200
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 async def test_a_body_that_comes_too_slowly_is_408(virtual_clock: trio.abc.Clock) -> None:
     """Sending a byte now and then hardly extends the time limit."""

@@ -105,6 +105,7 @@ async def test_a_request_in_time_keeps_the_connection(virtual_clock: trio.abc.Cl
             await trio.sleep(0.05)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("first", [b"", GET])
 @pytest.mark.also_https
 async def test_a_head_that_comes_too_slowly_is_cut(first: bytes, virtual_clock: trio.abc.Clock) -> None:
@@ -303,6 +304,7 @@ async def test_the_connections_fit_the_file_limit(few_files: int) -> None:
     assert [(log["connections_max"], log["log_level"]) for log in logs] == [(300, "warning")]
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 async def test_further_requests_of_a_client_that_does_not_read_are_dropped() -> None:
     """A client sends five requests but does not read the first answer. The other requests are dropped."""

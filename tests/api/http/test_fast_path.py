@@ -196,6 +196,7 @@ async def test_a_body_that_never_arrives_is_408() -> None:
         assert app.stored == []
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https(quick=True)
 async def test_requests_in_one_packet_are_answered_in_their_order() -> None:
     """Requests that arrive together are answered in order, on the fast path and elsewhere."""
@@ -257,6 +258,7 @@ async def test_bodies_in_hand_are_counted_on_the_fast_path_too() -> None:
         assert (await other.ask(post(b"0123456789"))).status == 200
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 async def test_a_handler_that_waits_is_not_idle(virtual_clock: trio.abc.Clock) -> None:
     """The idle time limit does not apply while a handler works. A shutdown gives it some time to finish."""
@@ -286,6 +288,7 @@ async def test_the_keep_alive_timeout_starts_after_a_fast_answer(virtual_clock: 
             assert await client.rest() == b""
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 async def test_an_answer_that_the_kernel_takes_in_part_comes_whole() -> None:
     """A large answer arrives completely.

@@ -72,6 +72,7 @@ async def fast(body: bytes, content_type: str) -> Reply:
     return Reply(200, {"content-type": "text/plain"}, body)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("seed", "make", "fast_routes"),
     [

@@ -89,6 +89,7 @@ def test_a_half_closed_client_has_longer_than_the_longest_wait() -> None:
     assert HttpLimits().half_closed_timeout_s > WAIT_TIMEOUT_S_MAX
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 async def test_a_handler_that_is_given_up_is_answered_with_a_problem(virtual_clock) -> None:
     """The server sends 408 when it cancels a slow handler, for a half-closed client and at shutdown."""

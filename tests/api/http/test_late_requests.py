@@ -113,6 +113,7 @@ async def test_a_byte_at_the_deadline_does_not_renew_the_limit_of_a_head(virtual
         await eventually(lambda: server.statistics.connections_cut == 1, within_s=1)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("is_fast", [True, False], ids=["fast", "quart"])
 async def test_a_post_at_a_stop_is_answered_or_does_not_run(is_fast):
     """One client posts in each pass of the event loop. trio runs the tasks of a pass in a random order."""

@@ -62,6 +62,7 @@ LINES = st.lists(
 )
 
 
+@pytest.mark.heavy
 @given(lines=LINES)
 def test_lines_are_judged_as_each_by_itself(lines: list[bytes]) -> None:
     """Many lines are parsed in one call.

@@ -321,6 +321,7 @@ async def test_connection_close_is_honoured(version: bytes) -> None:
         await server.all_closed()
 
 
+@pytest.mark.heavy
 async def test_a_connection_serves_many_requests() -> None:
     """One connection can be used for many requests, with bodies of known length and in chunks."""
     chunked = (

@@ -81,6 +81,7 @@ async def test_a_large_poll_of_a_topic_is_refused_on_the_fast_path_too():
         assert await status(it, "/small/json?poll=1") == 200
 
 
+@pytest.mark.heavy
 async def test_a_refused_reader_yields_its_connection_to_a_post_whose_answer_is_never_refused():
     async with beside_stalled_reader() as (it, _):
         refusal = await (await it.get("/v1/records", source="127.0.0.3")).answer()

@@ -166,6 +166,7 @@ async def test_a_silent_or_strange_client_is_cut_and_keeps_nobody_waiting(
         assert len(silent) == 50
 
 
+@pytest.mark.heavy
 async def test_a_deaf_client_is_cut_over_tls_too(
     files: tuple[Path, Path], virtual_clock: trio.abc.Clock
 ) -> None:
@@ -250,6 +251,7 @@ def test_files_that_cannot_be_used_are_refused_with_the_fix(files: tuple[Path, P
         assert fix in str(caught.value)
 
 
+@pytest.mark.heavy
 def test_a_feed_works_over_an_encrypted_websocket(files: tuple[Path, Path]) -> None:
     context = ssl.create_default_context(cafile=files[0])
     with (

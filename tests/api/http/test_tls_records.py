@@ -103,6 +103,7 @@ async def test_pipelined_requests_get_the_answers_of_plain_http(both_schemes, mo
     assert [answer.body for answer in answers["https"]] == bodies
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", seeds(12, quick=2))
 async def test_posts_and_feeds_carry_the_texts_of_plain_http(both_schemes, monkeypatch, seed):
     """Small posts take the fast path, and the poster's task writes to the feeds."""
@@ -150,6 +151,7 @@ async def test_a_record_wakes_no_task_of_a_waiting_reader(monkeypatch):
         monkeypatch.undo()
 
 
+@pytest.mark.heavy
 async def test_an_idle_connection_keeps_no_text(both_schemes):
     both_schemes("https")
     async with running(PlainApp()) as server:
@@ -211,6 +213,7 @@ async def test_a_damaged_body_is_never_stored(https_files, damage):
         assert (app.stored, server.statistics.connections_failed) == ([], 0)
 
 
+@pytest.mark.heavy
 async def test_altered_bytes_reset_a_response_that_has_begun(https_files):
     """Over HTTP/1.0, an orderly close would make the response look complete."""
     async with running(PlainApp(), tls=server_context(*https_files)) as server:

@@ -166,6 +166,7 @@ async def test_a_client_that_is_silent_even_to_a_ping_is_cut(virtual_clock: trio
         await alive.until(b"\x81\x02hi")
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 async def test_a_client_stays_connected_while_the_application_is_busy(virtual_clock: trio.abc.Clock) -> None:
     """While the application is busy, the server does not read the answers to its pings.

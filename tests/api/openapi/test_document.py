@@ -252,6 +252,7 @@ class Links(HTMLParser):
             self.stopped.append(tag)
 
 
+@pytest.mark.heavy
 def test_the_page_shows_every_route_and_code_and_needs_nobody_else(
     node: NodeProcess, document: dict[str, Any]
 ) -> None:
@@ -295,6 +296,7 @@ def test_the_two_original_routes_mark_their_fields_as_required(document: dict[st
     assert document["components"]["schemas"]["OriginalRecord"]["required"] == ["id", "raw", "signature"]
 
 
+@pytest.mark.heavy
 @pytest.mark.skipif(shutil.which("curl") is None, reason="the examples use curl")
 def test_the_examples_on_the_page_work_as_printed(node: NodeProcess) -> None:
     """The examples use the URL at which the reader opened the page, and each gets an answer."""
@@ -330,6 +332,7 @@ def test_a_route_that_declares_nothing_stops_the_start() -> None:
         operation(problems=("no-such-code",))
 
 
+@pytest.mark.heavy
 async def test_the_document_says_which_routes_need_credentials() -> None:
     """The OpenAPI document shows which routes of this node need credentials."""
     access = Access(credentials=Credentials(write_token=b"x" * 32))
@@ -345,6 +348,7 @@ async def test_the_document_says_which_routes_need_credentials() -> None:
     assert document["paths"]["/healthz"]["get"]["security"] == []
 
 
+@pytest.mark.heavy
 async def test_every_route_has_a_text() -> None:
     """Every route has a description. It comes from the docstring of its function."""
     assert [route.path for route in routes_of(await make_app(), Access().policies) if not route.text] == []

@@ -154,6 +154,7 @@ def test_a_known_name_in_json_is_used_or_named_in_a_warning(node, kind):
         assert name in post(node, fields, kind)["warning"]
 
 
+@pytest.mark.heavy
 def test_post_lines_has_the_same_rule(node):
     lines = [json.dumps(fields | {"id": f"line/{n}"}) for n, (fields, _) in enumerate(PLACED + MISPLACED)]
     command = [sys.executable, "-m", "node", "post", "--lines", "--json", "--node", f"127.0.0.1:{node.port}"]

@@ -235,6 +235,7 @@ def chunked(node: NodeProcess, path: str, size: int) -> Answer:
     return Answer(answer.status, {k.lower(): v for k, v in answer.getheaders()}, body)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("path", ["/v1/records", "/postNewData", "/v1/records/large"])
 @pytest.mark.parametrize("size", [BODY_BYTES_MAX + 1, 3 * BODY_BYTES_MAX])
 def test_a_body_beyond_the_bound_is_413_announced_or_not(node: NodeProcess, path: str, size: int) -> None:

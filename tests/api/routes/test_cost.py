@@ -17,6 +17,7 @@ async def running():
         yield it
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("count", [6_000, pytest.param(200_000, marks=pytest.mark.heavy)])
 async def test_cost_follows_the_answer(running, count):
     it = Filled(running, count)
@@ -45,6 +46,7 @@ async def test_cost_follows_the_answer(running, count):
         assert (text.count('"id":'), max(it.visited, visited_max)) == (records, visited_max), target
 
 
+@pytest.mark.heavy
 async def test_other_tasks_run_while_the_topics_are_counted(running):
     it, steps = Filled(running, 10 * PIECE_RECORDS), []
 

@@ -49,6 +49,7 @@ async def test_a_long_poll_wakes_for_its_second_prefix():
         assert [record["id"] for record in json.loads((await poll.answer()).body)["records"]] == ["c/1"]
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("put", "path", "key"),
     [

@@ -174,6 +174,7 @@ def test_an_empty_batch_is_an_empty_answer(node: NodeProcess) -> None:
     assert (answer.status, answer.body) == (200, b"")
 
 
+@pytest.mark.heavy
 def test_a_batch_has_a_largest_number_of_lines(node: NodeProcess) -> None:
     """A batch may have ten thousand lines. With one more, none of them is stored."""
     lines = [f'{{"id":"many/{i % 3}","raw":"x"}}' for i in range(10_000)]

@@ -92,6 +92,7 @@ def test_pages_lose_and_double_nothing_while_records_are_added() -> None:
     assert seen[300:] == [f"new/{i}" for i in range(200)]
 
 
+@pytest.mark.heavy
 def test_a_page_ends_early_when_it_grows_too_large() -> None:
     """A page also has a size limit, because it is built in memory. The next pages have the rest."""
     with lone_node() as node:
@@ -111,6 +112,7 @@ def test_each_record_carries_the_cursor_behind_it(node: NodeProcess) -> None:
         assert ids(rest) == [r["id"] for r in records[i + 1 :]]
 
 
+@pytest.mark.heavy
 def test_a_cursor_of_another_node_begins_again_and_says_so(node: NodeProcess) -> None:
     """A client may switch to another node. It gets all records again, and `reset` tells it so."""
     with lone_node() as other:
@@ -228,6 +230,7 @@ def test_ndjson_can_be_broken_off_and_resumed(node: NodeProcess) -> None:
     assert lines(node, prefix="none") == []
 
 
+@pytest.mark.heavy
 def test_ndjson_has_no_limit_of_its_own(node: NodeProcess) -> None:
     """NDJSON is streamed, so a client may ask for more than 1,000 records, or for all."""
     node.post_batch(["x"] * 2500, "all/")

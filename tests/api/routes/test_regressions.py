@@ -20,6 +20,7 @@ def talk(node: NodeProcess, request: bytes) -> bytes:
         return received
 
 
+@pytest.mark.heavy
 def test_a_conditional_get_leaves_the_connection_usable() -> None:
     """After an answer with status 304, the connection can be used for the next request."""
     with lone_node() as node:

@@ -3,6 +3,8 @@
 import json
 from typing import Any
 
+import pytest
+
 from api import Access, Credentials
 from tests.api.live import live, post
 from tests.api.nodes import lone_node
@@ -18,6 +20,7 @@ def take_back(node: NodeProcess, id: str) -> dict[str, Any]:
     return receipt
 
 
+@pytest.mark.heavy
 def test_a_text_that_was_taken_back_is_shown_nowhere() -> None:
     """The answer says from when the id can be used again. Until then, both reading and posting are 410.
 
@@ -52,6 +55,7 @@ def test_it_is_safe_to_repeat_and_shows_a_typing_error() -> None:
         assert node.ask("DELETE", "/v1/records/.media%2F1").json()["code"] == "bad-id"
 
 
+@pytest.mark.heavy
 def test_legacy_clients_only_see_that_the_id_is_taken() -> None:
     """The legacy routes know no tombstones, and cannot retract anything with an empty text."""
     with lone_node() as node:
@@ -65,6 +69,7 @@ def test_legacy_clients_only_see_that_the_id_is_taken() -> None:
         assert (answer.status, answer.json()["msg"]) == (409, "Different raw data with same id")
 
 
+@pytest.mark.heavy
 def test_an_empty_text_never_takes_anything_back() -> None:
     """`failing-command | curl -T - …` must not delete a record."""
     with lone_node() as node:
@@ -77,6 +82,7 @@ def test_an_empty_text_never_takes_anything_back() -> None:
         assert node.get("/v1/records/one")["raw"] == "text"
 
 
+@pytest.mark.heavy
 def test_who_continues_a_list_is_told_what_was_taken_back() -> None:
     """A client with a cursor may have the text, so it gets the id. A client that begins anew has nothing to
     delete. A cursor from another node counts, too.

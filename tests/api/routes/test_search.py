@@ -193,6 +193,7 @@ class Passes:
             await trio.lowlevel.checkpoint()
 
 
+@pytest.mark.heavy
 async def test_many_searches_take_turns(nursery: trio.Nursery) -> None:
     """While one client's search looks at a few records, all others wait. So ten searches do not keep the node
     busy for longer at a time than one, and none of them gets ahead of the others.
@@ -228,6 +229,7 @@ async def test_other_tasks_run_while_a_long_text_is_searched(nursery: trio.Nurse
     node.close()
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("text", "search"),
     [

@@ -28,6 +28,7 @@ def test_a_living_node_is_healthy_and_then_ready() -> None:
         assert node.get("/v1/node")["ready"] is True
 
 
+@pytest.mark.heavy
 def test_a_node_that_is_not_ready_says_so_with_503(node: NodeProcess) -> None:
     """While a node is not ready, `/readyz` returns 503, but clients can already use the node."""
     with (

@@ -15,6 +15,7 @@ from tests.api.live import WebSocket, live, post
 from tests.api.rawhttp import eventually
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https(quick=True)
 async def test_a_reader_gets_what_is_posted_from_now_on_in_order() -> None:
     """A stream sends only new records, each once, with a cursor from which the client can continue."""
@@ -102,6 +103,7 @@ async def test_a_stream_has_events_about_records_and_peers() -> None:
         assert down == {**up, "state": "down", "reason": "gone"}
 
 
+@pytest.mark.heavy
 async def test_too_many_notices_never_cost_a_record() -> None:
     """Notices are events about peers and expired records.
 
@@ -207,6 +209,7 @@ async def test_a_silent_stream_sends_signs_of_life_with_its_cursor() -> None:
             assert event["event"] == "keepalive"
 
 
+@pytest.mark.heavy
 async def test_a_stream_without_wanted_records_sends_signs_of_life(virtual_clock: trio.abc.Clock) -> None:
     """Records with other prefixes arrive all the time. The client still gets its signs of life."""
     async with live(feed_limits=FeedLimits(keep_alive_s=0.2)) as it, trio.open_nursery() as nursery:

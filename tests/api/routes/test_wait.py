@@ -97,6 +97,7 @@ def test_what_is_refused_is_not_waited_for(node: NodeProcess) -> None:
     assert (answer.status, answer.json()["code"]) == (409, "id-conflict")
 
 
+@pytest.mark.heavy
 def test_the_command_tells_the_reach_and_ends_with_4_when_it_fell_short(node: NodeProcess) -> None:
     """`dayfly post --wait` exits with code 4 if too few nodes hold the record."""
     full = dayfly("post", "hi", "--wait", "all", "--node", node.url)

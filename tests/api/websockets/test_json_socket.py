@@ -120,6 +120,7 @@ async def test_many_records_come_in_one_frame_if_that_is_wished() -> None:
         assert len(frames) < 100
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("said", "code"),
     [
@@ -157,6 +158,7 @@ async def test_binary_messages_are_closed_with_1003() -> None:
         assert (await socket.closed())[0] == 1003
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("end", [frame(b"\x03\xe8", 8), frame(b"{}", 2)])
 @pytest.mark.parametrize("posts", [1, 2 * UNANSWERED_MAX + 1])
 @pytest.mark.also_https
@@ -203,6 +205,7 @@ async def test_feeds_of_one_socket_are_bounded() -> None:
         assert (subscribed["event"], subscribed["ref"]) == ("subscribed", longest)
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 async def test_a_client_that_sends_but_does_not_read_is_disconnected() -> None:
     async with live(HttpLimits(write_timeout_s=0.3, linger_timeout_s=0.3)) as it:
@@ -215,6 +218,7 @@ async def test_a_client_that_sends_but_does_not_read_is_disconnected() -> None:
         assert it.node.store_statistics().records > UNANSWERED_MAX
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("count", [0, 1, FeedLimits().subscriptions_max])
 @pytest.mark.also_https
 async def test_a_stopping_node_says_where_each_feed_is_and_closes_with_1001(count: int) -> None:
@@ -239,6 +243,7 @@ async def test_a_stopping_node_says_where_each_feed_is_and_closes_with_1001(coun
         assert len(set(cursors.values())) == count
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 async def test_a_client_that_does_not_read_delays_no_stop(virtual_clock: trio.abc.Clock) -> None:
     async with live(HttpLimits(graceful_timeout_s=0.3)) as it:
@@ -312,6 +317,7 @@ async def test_a_record_is_sent_by_the_task_that_stores_it() -> None:
         assert (await socket.json())["id"] == "a"
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 async def test_a_record_that_the_socket_takes_in_part_arrives_whole() -> None:
     """Neither the next record nor an answer gets into the middle of it."""

@@ -52,6 +52,7 @@ def wire(node: MeshNode, digest: bytes) -> list[WireRecord]:
     return [wire_record(r) for r in node.lookup([digest])]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("count", [3, 10])
 def test_records_pushed_without_an_origin_reach_all_nodes_at_once(count: int) -> None:
     """If a peer sends a record that nobody asked for and that names no origin, nobody else will spread it. So
@@ -118,6 +119,7 @@ def test_when_a_link_is_lost_announcements_do_not_wait() -> None:
     assert mesh.run_until(mesh.equal, 1) < ANNOUNCE_PAUSE_S
 
 
+@pytest.mark.heavy
 def test_a_new_node_gets_no_record_twice_while_it_copies() -> None:
     """While a new node copies all records, another node begins to compare records with it. Each record still
     arrives only once.

@@ -218,6 +218,7 @@ def fill(pull: Pull, peers: int) -> None:
         pull.announced(number.to_bytes(16, "big"), b"", digests, 0.0, at_once=True)
 
 
+@pytest.mark.heavy
 def test_the_list_of_missing_records_is_limited() -> None:
     """Announcements beyond the limit are counted and ignored. The next comparison of all records finds what
     is missing.

@@ -1,5 +1,6 @@
 """Test beacons. Only nodes of the same cluster can read them."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -12,6 +13,7 @@ beacons = st.builds(
 )
 
 
+@pytest.mark.heavy
 @given(beacons)
 def test_a_beacon_survives_the_wire(beacon: Beacon) -> None:
     datagram = OURS.encode(beacon)
@@ -31,6 +33,7 @@ def test_another_cluster_cannot_read_a_beacon(beacon: Beacon) -> None:
     assert OTHERS.decode_other(OURS.encode(Beacon(bytes(16), 1, 1))) == (cluster, Beacon(bytes(16), 1, 1))
 
 
+@pytest.mark.heavy
 @given(beacons, st.integers(0, BEACON_BYTES - 1), st.integers(1, 255))
 def test_a_damaged_beacon_is_dropped(beacon: Beacon, at: int, flip: int) -> None:
     damaged = bytearray(OURS.encode(beacon))

@@ -51,6 +51,7 @@ def test_a_node_that_joins_itself_dials_itself_once() -> None:
     assert len(node.dialled) == 1
 
 
+@pytest.mark.heavy
 def test_every_node_gets_a_record_once_and_directly() -> None:
     mesh = make(10)
     before = [n.payloads_in for n in mesh.nodes]
@@ -244,6 +245,7 @@ def test_a_peer_whose_outbox_was_full_gets_the_records_by_announcement() -> None
     assert a.engine.totals()["degraded_total"] == 1
 
 
+@pytest.mark.heavy
 def test_a_full_node_stops_pulling_and_catches_up_when_it_has_space() -> None:
     """A full node keeps its records and does not keep other nodes busy."""
     mesh = Mesh()
@@ -274,6 +276,7 @@ def test_clocks_too_far_apart_are_refused_with_the_difference() -> None:
     assert "61.0 s" in lost.error
 
 
+@pytest.mark.heavy
 def test_nodes_with_skewed_clocks_settle_without_endless_reconciliation() -> None:
     """Some records have expired by one clock but not by the other. The two nodes must not compare them again
     and again.

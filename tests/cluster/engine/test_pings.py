@@ -2,6 +2,8 @@
 
 from itertools import pairwise
 
+import pytest
+
 from cluster.membership.peers import PING_BUSY_S
 from cluster.protocol.codec import FrameReader
 from cluster.protocol.messages import Ping, Pong
@@ -34,6 +36,7 @@ def test_a_late_pong_does_not_postpone_the_next_ping():
     assert PING_BUSY_S - 0.1 < pinged_s[1] - pinged_s[0] < PING_BUSY_S + 0.1
 
 
+@pytest.mark.heavy
 def test_a_large_mesh_pings_in_groups_and_no_more_often():
     mesh = make(10)
     for number in range(11, 21):

@@ -18,6 +18,7 @@ GOOD = ClusterKey(bytes(range(32)))
 TEXT = GOOD.line.removeprefix(KEY_PREFIX)
 
 
+@pytest.mark.heavy
 @given(st.lists(secrets, min_size=1, max_size=CLUSTER_KEYS_MAX, unique=True))
 def test_keys_are_read_in_the_order_of_the_file(values: list[bytes]) -> None:
     """Comments and empty lines between the keys do not matter."""

@@ -25,6 +25,7 @@ def channels():
     return ours, theirs
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("is_encrypted", [False, True])
 @pytest.mark.parametrize("step", [5_003, 9 * MIB])
 def test_answers_of_all_sizes_arrive_and_a_cut_one_does_not(is_encrypted, step):

@@ -216,6 +216,7 @@ async def test_a_stranger_at_a_wrong_address_gets_only_a_tls_alert(
         assert not node.cluster.links
 
 
+@pytest.mark.heavy
 async def test_a_recorded_handshake_cannot_be_used_again() -> None:
     """Each handshake uses new random numbers, so recorded bytes do not fit."""
     async with running(config(("key", KEY.line))) as node:

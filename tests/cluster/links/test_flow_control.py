@@ -208,6 +208,7 @@ async def read(peer: ScriptedPeer, ids: set[str]) -> None:
             await peer.send(Pong(message.seq, message.wall_ms, 0, 0, message.fingerprint))
 
 
+@pytest.mark.heavy
 async def test_a_batch_is_posted_no_faster_than_the_peers_can_store_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -54,6 +54,7 @@ def test_the_reason_why_a_connection_broke_is_in_words() -> None:
         raise trio.BrokenResourceError from ConnectionResetError(104, "Connection reset by peer")
 
 
+@pytest.mark.heavy
 async def test_data_that_the_kernel_does_not_accept_at_once_follows_in_order(
     ends: tuple[socket.socket, socket.socket], channels: tuple[TlsChannel | None, TlsChannel | None]
 ) -> None:
@@ -196,7 +197,7 @@ def test_send_now_writes_nothing_to_a_closed_stream(
     trio.run(check)
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize("drain", [True, False])
 async def test_a_goodbye_never_comes_in_the_middle_of_a_frame(
     ends: tuple[socket.socket, socket.socket],

@@ -25,6 +25,7 @@ async def next_of(peer, kind):
     return message
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("python", ["as it is", "without TCP_NOTSENT_LOWAT"])
 async def test_a_retraction_overtakes_the_records_that_wait(python, monkeypatch):
     if python == "without TCP_NOTSENT_LOWAT":

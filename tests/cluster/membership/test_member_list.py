@@ -144,6 +144,7 @@ def test_a_forged_fact_about_this_node_is_ignored() -> None:
     assert admit(ours, 10.0, forged).ignored
 
 
+@pytest.mark.heavy
 def test_the_list_is_bounded() -> None:
     """When the list is full, new nodes are not added."""
     ours = members(1)

@@ -41,6 +41,7 @@ def next_entry(rng, topology, number):
     return Links(**entry | (rng.choice(rarities) if rng.random() < 0.05 else {}))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", seeds(12, quick=3))
 def test_kept_trees_equal_those_of_a_new_search(seed):
     rng = Random(seed)

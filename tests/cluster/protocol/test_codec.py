@@ -79,6 +79,7 @@ def frame(number: int, body: bytes, flags: int = 1) -> bytes:
     return struct.pack(">IBB", len(body) + 2, number, flags) + body
 
 
+@pytest.mark.heavy
 @given(st.lists(messages, max_size=6), st.data())
 def test_every_message_can_be_read_back_from_any_pieces(sent: list[m.Message], data: st.DataObject) -> None:
     """Messages come back equal and in order, however the stream of bytes is cut into pieces."""
@@ -97,6 +98,7 @@ def test_random_bytes_raise_only_frame_errors(junk: bytes) -> None:
         list(FrameReader().feed(junk))
 
 
+@pytest.mark.heavy
 @given(messages, st.integers(0, 10**6), st.integers(0, 255))
 def test_a_damaged_frame_is_a_frame_error_or_a_valid_message(message: m.Message, at: int, value: int) -> None:
     damaged = bytearray(encode(message))

@@ -141,6 +141,7 @@ def test_one_changed_id_gives_another_message() -> None:
 # --- generated sets --------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @given(
     seed=st.integers(0, 2**32),
     counts=st.tuples(st.integers(0, 400), st.integers(0, 200), st.integers(0, 400)),
@@ -168,6 +169,7 @@ def test_an_exchange_finds_the_whole_difference_within_its_limits(
         assert len(exchange.have) + len(exchange.need) == len(only_ours) + len(only_theirs)
 
 
+@pytest.mark.heavy
 @given(seed=st.integers(0, 2**32), limit=limits, newest_first=st.booleans())
 def test_the_same_sets_always_give_the_same_exchange(seed: int, limit: int, newest_first: bool) -> None:
     rng = Random(seed)
@@ -183,6 +185,7 @@ def test_the_same_sets_always_give_the_same_exchange(seed: int, limit: int, newe
     assert (first.have, first.need) == (again.have, again.need)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("count", [0, 1, 31, 32, 33, 1000, 50_000])
 def test_equal_sets_need_only_one_small_message_each_way(count: int) -> None:
     """A probe has 20 bytes, and its answer one byte."""
@@ -223,6 +226,7 @@ def test_ranges_are_small_for_new_records_and_large_for_old_ones() -> None:
     assert ranges[-1].payload == FINGERPRINT_OF_NOTHING
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("style", ["newest", "probe"])
 @pytest.mark.parametrize(
     ("missing", "own_every", "is_gap"),
@@ -276,6 +280,7 @@ def test_fine_ranges_cost_less_for_scattered_differences() -> None:
 # --- fingerprints ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @given(st.lists(st.binary(min_size=32, max_size=32), unique=True, max_size=20))
 def test_a_fingerprint_is_the_hash_of_sum_and_count(ids: list[bytes]) -> None:
     """The test computes the published rule in the simplest way."""

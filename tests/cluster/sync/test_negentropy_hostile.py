@@ -54,6 +54,7 @@ HELD = SortedItems(
 # --- bounds and numbers ----------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 @given(st.binary(min_size=40, max_size=40), st.integers(0, 40), st.binary(min_size=40, max_size=40))
 def test_a_separating_bound_is_the_shortest_between_two_keys(a: bytes, shared: int, b: bytes) -> None:
     """The bound is above the first key and not above the second. A shorter one would not separate them."""
@@ -152,11 +153,13 @@ def test_an_id_prefix_of_32_bytes_is_accepted() -> None:
     assert [len(r.ids) for r in read_ranges(side.respond(message))] == [1, 1]
 
 
+@pytest.mark.heavy
 @given(st.binary(max_size=200), st.sampled_from([b"", b"\x61"]))
 def test_random_bytes_are_refused_or_answered(tail: bytes, head: bytes) -> None:
     _receive_anything(head + tail, 0)
 
 
+@pytest.mark.heavy
 @given(
     case=st.sampled_from(CASES),
     which=st.integers(0, 7),

@@ -65,6 +65,7 @@ def small_and_full(records: int) -> tuple[Mesh, MeshLink, MeshNode, MeshNode]:
     return mesh, large, small
 
 
+@pytest.mark.heavy
 def test_a_full_node_that_does_not_say_so_is_offered_few_records_at_a_time(monkeypatch) -> None:
     """A full node cannot keep the records. If it were offered all 20,000 every 20 s, both nodes and the
     network would be busy for nothing.
@@ -78,6 +79,7 @@ def test_a_full_node_that_does_not_say_so_is_offered_few_records_at_a_time(monke
     assert 0 < sum(counts) <= 3 * ANNOUNCED_MAX
 
 
+@pytest.mark.heavy
 def test_records_that_only_a_full_store_holds_reach_its_peer_within_an_interval() -> None:
     """The large node asks for every record that it lacks. So it gets them, although it announces few records
     itself.

@@ -59,6 +59,7 @@ def is_revoked(node, entry=ONCALL):
     return held is not None and held.revoked
 
 
+@pytest.mark.heavy
 @pytest.mark.part_fails
 async def test_a_change_is_confirmed_by_name_and_cuts_on_every_node(start):
     async with start("a") as a, start("b", a, disk=True) as b, start("c", a, private=False) as c:
@@ -79,6 +80,7 @@ async def test_a_change_is_confirmed_by_name_and_cuts_on_every_node(start):
         assert access == {"b": NodeAccess(anyone_reads=False, anyone_posts=False), "c": NodeAccess()}
 
 
+@pytest.mark.heavy
 async def test_a_node_that_was_off_is_named_and_learns_before_it_is_ready(start):
     """A revoked token does not work on a node that was off, if that node finds a peer."""
     async with start("a") as a:
@@ -101,6 +103,7 @@ def use_keys(folder, letters):
     (folder / "cluster.key").write_text("\n".join(ClusterKey(bytes([n]) * 32).line for n in letters))
 
 
+@pytest.mark.heavy
 async def test_saved_tokens_follow_a_rotation_but_do_not_enter_another_cluster(start, tmp_path):
     ended = Entry(key_of("ended"), "ended", revoked=True)
     async with start("a", disk=True) as a:
@@ -169,6 +172,7 @@ async def test_a_silent_peer_is_unconfirmed(start, monkeypatch):
         assert (await a.tokens.add(ONCALL)).unconfirmed == ("b",)
 
 
+@pytest.mark.heavy
 async def test_nodes_that_may_be_behind_a_new_peer_are_not_forgotten(start, monkeypatch):
     monkeypatch.setattr(service, "CONFIRM_S", 0.5)
     monkeypatch.setattr("cluster.membership.link_state.LinkState.received", lambda *_: None)

@@ -140,6 +140,7 @@ def test_an_object_is_read_again_if_the_cluster_has_lost_its_bytes(tmp_path):
         wait_until(lambda: raw.reads > 1, "the bucket is read again")
 
 
+@pytest.mark.heavy
 @needs_ffmpeg
 def test_a_backlog_drains_and_the_file_of_a_person_stays(encodes):
     raw = Folder("a.mp4", "b.mp4", "c.mp4")
@@ -152,6 +153,7 @@ def test_a_backlog_drains_and_the_file_of_a_person_stays(encodes):
         assert job_events(node).count("encoding a video") == 3
 
 
+@pytest.mark.heavy
 @needs_ffmpeg
 def test_a_file_stays_until_its_last_message_is_acknowledged(encodes):
     raw = Folder("a.mp4")
@@ -166,6 +168,7 @@ def test_a_file_stays_until_its_last_message_is_acknowledged(encodes):
         assert (names(node), raw.reads) == ([], 1)
 
 
+@pytest.mark.heavy
 @needs_ffmpeg
 def test_without_the_option_a_finished_video_stays_and_a_wait_for_room_names_the_option(encodes):
     raw = Folder("a.mp4", "b.mp4")
@@ -177,6 +180,7 @@ def test_without_the_option_a_finished_video_stays_and_a_wait_for_room_names_the
         assert raw.reads == 1  # The node must not take the second video for a repetition of the first.
 
 
+@pytest.mark.heavy
 @needs_ffmpeg
 def test_a_token_that_may_not_retract_is_named(encodes, tmp_path):
     key = str(tmp_path / "cluster.key")
@@ -191,6 +195,7 @@ def test_a_token_that_may_not_retract_is_named(encodes, tmp_path):
             running.wait_for("b.mp4 waits", "may not retract")
 
 
+@pytest.mark.heavy
 @needs_ffmpeg
 def test_the_file_of_a_renewed_message_stays_until_another_needs_its_room(encodes, monkeypatch):
     monkeypatch.setattr(room, "_COMES_BACK_S", 0)
@@ -229,6 +234,7 @@ def test_a_renewed_message_whose_object_is_refused_holds_up_no_retraction(encode
         assert names(node) == []
 
 
+@pytest.mark.heavy
 @needs_ffmpeg
 def test_the_pause_for_qualities_that_do_not_fit_doubles_and_outlasts_a_delivery(encodes, monkeypatch):
     now_s = 0.0
@@ -266,6 +272,7 @@ def test_a_missing_object_waits_only_while_its_folder_is_empty():
         assert "is a dead letter: there is no object s3://bucket/a.mp4" in delivery.outcome().sentence
 
 
+@pytest.mark.heavy
 def test_with_a_doubtful_input_a_missing_file_waits_until_any_file_is_found():
     with lone_node("--encoders=0") as node, command(node, None, input_doubt="see .env") as running:
         missing = [running.deliver(path) for path in ("a.mp4", "long/" * 60)]

@@ -87,6 +87,7 @@ def texts(node: NodeProcess, prefix: str) -> list[str]:
     return [record.raw for record in Client(node.url).list(prefix=prefix)]
 
 
+@pytest.mark.heavy
 def test_a_record_that_cannot_go_out_is_named_and_the_next_one_goes(
     node: NodeProcess, tmp_path: Path
 ) -> None:
@@ -151,6 +152,7 @@ def test_a_record_on_its_way_obeys_the_limits_of_the_next_connection(
             out.wait_for("next/1: the broker takes at most 1000 bytes; the record is skipped")
 
 
+@pytest.mark.heavy
 def test_a_record_for_which_the_broker_disconnects_uses_up_its_retries() -> None:
     """mosquitto announces its limits or refuses in a PUBACK, so this broker is our own."""
 
@@ -176,6 +178,7 @@ def test_a_record_for_which_the_broker_disconnects_uses_up_its_retries() -> None
     ]
 
 
+@pytest.mark.heavy
 def test_a_shared_subscription_brings_each_text_or_names_the_reason(
     node: NodeProcess, tmp_path: Path
 ) -> None:
@@ -331,6 +334,7 @@ def test_filters_that_cannot_work_are_refused(node: NodeProcess, topics: list[st
     assert len(done.err) < 500
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("topic", "names", "expected"),
     [

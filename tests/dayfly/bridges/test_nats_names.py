@@ -3,6 +3,7 @@
 import re
 from urllib.parse import unquote
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from paho.mqtt.client import topic_matches_sub
@@ -14,6 +15,7 @@ TEXTS = st.lists(st.sampled_from([*"a/.*>% \r\n\t\xa0$_ü", "%2E", "Nats-"]), mi
 LEVELS = ["a", "", "a.b", "*", ">", ".*"]
 
 
+@pytest.mark.heavy
 @given(TEXTS)
 def test_each_topic_has_a_literal_subject_of_its_own(topic):
     subject = subject_of(topic)
@@ -22,6 +24,7 @@ def test_each_topic_has_a_literal_subject_of_its_own(topic):
     assert topic_in(subject) == topic
 
 
+@pytest.mark.heavy
 @given(TEXTS)
 def test_a_header_keeps_its_text_and_adds_no_other(text):
     value = header_value(text)
@@ -29,6 +32,7 @@ def test_a_header_keeps_its_text_and_adds_no_other(text):
     assert unquote(value.strip()) == text
 
 
+@pytest.mark.heavy
 @given(
     st.lists(st.sampled_from(LEVELS), max_size=2),
     st.lists(st.sampled_from([*LEVELS, "+"]), max_size=2),

@@ -56,6 +56,7 @@ def piped_watch(node, folder, *arguments, pipe=os.pipe):
         watch.wait()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("pipe", [os.pipe, socket_pipe])
 def test_a_watch_ends_with_its_reader_and_saves_its_state(node, client, tmp_path, pipe):
     prefix = f"{pipe.__name__}/"
@@ -79,6 +80,7 @@ def test_a_command_that_cannot_print_ends_its_watch_and_keeps_its_record(node, c
         assert reader.readline() == b"kept\n"
 
 
+@pytest.mark.heavy
 def test_a_command_that_prints_nothing_needs_no_reader(node, client, tmp_path):
     with piped_watch(node, tmp_path, "--prefix", "quiet/", "--", "sh", "-c", 'touch "$(cat)"') as (_, reader):
         reader.close()

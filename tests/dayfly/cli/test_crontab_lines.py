@@ -25,6 +25,7 @@ def test_a_missing_program_does_not_name_the_shell():
     assert "sh -c" not in wrapped.run(["/no/such/program"]).reason
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("command", [(), ("--", "true")])
 def test_a_repeated_option_of_the_schedule_is_warned_of(node, command):
     twice = ("--cron", "0 12 * * *", "--cron=30 17 * * *", "--grace", "1h", "--grace", "2h", "--tz", "UTC")

@@ -7,6 +7,7 @@ from node.delivery.failure import Failure
 from tests.dayfly.commands import dayfly
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("words", "advice"),
     [

@@ -62,6 +62,7 @@ def test_the_number_of_a_pipe_is_no_name(node, tmp_path):
     assert "is empty" in sent.err
 
 
+@pytest.mark.heavy
 def test_a_bad_file_does_not_stop_the_others(run, tmp_path):
     names = ["m1", "Icon\r", "two\nlines", os.fsdecode(b"caf\xe9.txt"), "m3"]
     for name in names:

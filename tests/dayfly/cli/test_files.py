@@ -35,6 +35,7 @@ def run(url: str, folder: Path, *arguments: str, stdin: bytes = b"") -> Result:
     return dayfly(*arguments, stdin=stdin, cwd=folder, DAYFLY_NODE=url, XDG_CACHE_HOME=str(folder))
 
 
+@pytest.mark.heavy
 def test_a_pipe_goes_to_all_nodes_and_comes_back(node: NodeProcess, tmp_path: Path) -> None:
     """`get` writes to a pipe or to a file, but does not replace a file."""
     (sent,) = run(node.url, tmp_path, "send", "--name", "a b.txt", "--ttl", "1h", stdin=b"hello").lines

@@ -79,7 +79,7 @@ def test_the_walk_names_all_that_cannot_travel(tmp_path):
     assert {"", "empty"} < {folder.path for folder in tree.folders}
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize("data", [b"other", b"first, and more", b"", None])
 def test_a_file_that_changes_after_it_was_hashed_is_not_published(nodes, tmp_path, data):
     root, client = write(tmp_path / tmp_path.name, {"log": b"first", "ok": b"ok"}), Client(nodes[0].url)
@@ -372,6 +372,7 @@ def test_two_files_of_one_name_are_refused_and_a_replacement_is_told(run, tmp_pa
     assert run("send", "2025/rep.pdf").lines[0]["replaces"] == "rep.pdf"
 
 
+@pytest.mark.heavy
 def test_files_that_their_batch_confirms_need_no_listing(nodes, tmp_path, monkeypatch):
     monkeypatch.setattr(waiting, "_BATCH_WAIT_S", 30)
     monkeypatch.delattr(FileTransfer, "availabilities")

@@ -14,6 +14,7 @@ def told(result: Result) -> tuple[int, str, str]:
     return result.code, result.out, result.err
 
 
+@pytest.mark.heavy
 def test_health_reads_the_settings_of_the_node(tmp_path: Path) -> None:
     """The address can come from a flag, the environment or a settings file, as for `dayfly up`."""
     with lone_node() as node:

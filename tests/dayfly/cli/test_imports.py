@@ -50,6 +50,7 @@ def test_a_command_that_needs_no_node_does_not_load_one(arguments: tuple[str, ..
     assert not packages & {"cronsim", "tzdata", "tzlocal"}
 
 
+@pytest.mark.heavy
 def test_post_loads_neither_the_server_nor_another_command() -> None:
     """Cron runs it on small machines, where the imports are most of its cost."""
     with answering(b"") as url:

@@ -27,6 +27,7 @@ def node():
         yield nodes.add(multicast=False).wait_ready()
 
 
+@pytest.mark.heavy
 def test_it_saves_files_and_respects_the_user_across_a_kill(node, inbox, tmp_path):
     box = tmp_path / "box"
     for name in ("kept", "changed", "deleted", "sub/deep/z.txt"):
@@ -125,6 +126,7 @@ def test_generated_ids_get_the_name_of_the_file(node, inbox, tmp_path):
         running.has("cam/Dockerfile12", b"x")
 
 
+@pytest.mark.heavy
 def test_nothing_outside_is_touched(node, inbox, tmp_path):
     box, outside = tmp_path / "home/box", tmp_path / "home/outside"
     box.mkdir(parents=True)

@@ -83,6 +83,7 @@ def test_a_wrong_flag_writes_nothing(home, wrong):
     assert "partial" not in output
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("earlier", [False, True])
 def test_a_disk_that_fills_at_any_step_changes_nothing(home, monkeypatch, earlier):
     if earlier:

@@ -31,6 +31,7 @@ def certificate(tmp_path):
     return str(file)
 
 
+@pytest.mark.heavy
 def test_commands_reach_the_closed_node_and_flags_win(tmp_path, monkeypatch):
     with lone_node("--private", "--http-cert", certificate(tmp_path), tls=True) as node:
         set_up(tmp_path, node.url)
@@ -132,6 +133,7 @@ def test_a_restarting_node_is_not_asked_without_its_token():
             connection.connect()
 
 
+@pytest.mark.heavy
 def test_a_token_that_may_only_post_logs_in(tmp_path, monkeypatch):
     made = run("token", "hash", "backup", "--post", "backups/")
     (tokens := tmp_path / "tokens").write_text(made.stdout)

@@ -84,6 +84,7 @@ def test_the_first_help_shows_how_to_watch_a_cron_job() -> None:
         assert f"dayfly {command} " in examples
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("words", [(), ("expect",), ("notify", "add")])
 def test_the_help_command_shows_what_the_flag_shows(words: tuple[str, ...]) -> None:
     shown = dayfly("help", *words)

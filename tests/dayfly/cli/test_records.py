@@ -55,6 +55,7 @@ def test_odd_ways_to_be_started_end_with_a_reason(
 # --- post -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 def test_post_takes_an_argument_standard_input_or_a_file(node: NodeProcess, tmp_path: Path) -> None:
     """`dayfly post` takes its text from an argument, standard input or a file."""
     file = tmp_path / "f"

@@ -33,6 +33,7 @@ def test_a_folder_goes_with_all_versions_and_needs_its_slash(client, retract):
     assert retract("p/").code == 0
 
 
+@pytest.mark.heavy
 def test_an_alarm_below_a_folder_stays_and_is_named(client, retract):
     send(client, "backups/a")
     client.expect("backups/nightly", "1h")
@@ -67,6 +68,7 @@ def test_a_record_with_the_id_of_a_folder_goes_alone(client, retract, id):
         assert retract(id).code == 0  # a script may repeat it
 
 
+@pytest.mark.heavy
 def test_exact_takes_one_record_of_a_name(client, retract):
     client.post("a", id="al/disk")
     client.set("al/disk", "b")

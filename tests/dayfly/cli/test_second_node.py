@@ -41,7 +41,7 @@ def first_refuses(nodes, status, code, detail):
         yield
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "command",
     [

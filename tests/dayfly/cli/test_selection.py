@@ -48,6 +48,7 @@ def test_a_prefix_that_misses_nothing_gets_no_advice(client, run, prefixes):
     assert done.err == ""
 
 
+@pytest.mark.heavy
 def test_list_selects_the_union_in_each_of_its_forms(node, client, run, tmp_path):
     for id in ("l/a/1", "l/b/1", "l/c/1", "l/a/2", "l/c/2"):
         client.post(id, id=id)

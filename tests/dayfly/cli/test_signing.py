@@ -45,6 +45,7 @@ def signed_only(keys: Path) -> Iterator[NodeProcess]:
         yield node
 
 
+@pytest.mark.heavy
 def test_what_a_listed_publisher_signs_is_taken(signed_only: NodeProcess, keys: Path) -> None:
     """A node accepts records that are signed by a publisher on its list."""
     post = ("post", "--sign", str(keys / "alerts"), "--node", signed_only.url)
@@ -253,6 +254,7 @@ def test_keygen_refuses_a_name_that_could_not_be_part_of_an_id() -> None:
     assert "1 to 64 ASCII letters" in result.err
 
 
+@pytest.mark.heavy
 def test_nodes_that_cannot_sign_say_that_they_encode_no_videos(signed_only: NodeProcess, keys: Path) -> None:
     send = ("send", "--sign", str(keys / "alerts"), "--id", "alerts/a.mp4", "--node", signed_only.url)
     result = dayfly(*send, "--wait", stdin=b"film", XDG_CACHE_HOME=str(keys))

@@ -10,6 +10,7 @@ from tests.dayfly.terminals import in_terminal
 from tests.processes import wait_until
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("line", "code", "fix"),
     [

@@ -40,6 +40,7 @@ def noted(file: Path) -> list[str]:
 # --- lines ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy
 def test_what_comes_from_now_on_is_a_line_each_until_ctrl_c(node: NodeProcess, tmp_path: Path) -> None:
     """`dayfly watch` prints a JSON line for each new record until Ctrl-C."""
     node.post("before", "line/0")
@@ -194,6 +195,7 @@ def delivery(id: str) -> Delivery:
     return Delivery(ReceivedRecord(id, "x", "", 0, 1, "", 1, ""), "http://a", id)
 
 
+@pytest.mark.heavy
 async def test_no_more_run_at_once_than_asked_for(tmp_path: Path) -> None:
     """If the command is slow, the client reads more slowly, so that memory does not fill."""
     running = (

@@ -104,6 +104,7 @@ def test_with_discarded_output_a_failure_ends_with_standard_error(node, client):
     assert client.check("same/null").output.endswith("warning 49\nwarning 50")
 
 
+@pytest.mark.heavy
 def test_a_message_that_finds_the_disk_full_leaves_the_exit_code(node):
     line = [*COMMAND, "expect", "--node", node.url, "--", "sh", "-c", "exit 7"]
     with open("/dev/full", "wb") as full:
@@ -170,6 +171,7 @@ def test_a_text_that_looks_like_a_command_is_reported_with_a_warning(run, text, 
     assert f"write {fix}\n" in done.err
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     "text",
     [

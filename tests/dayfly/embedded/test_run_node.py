@@ -63,6 +63,7 @@ def test_the_process_and_the_files_of_the_user_are_left_alone(tmp_path):
     assert [path.name for path in tmp_path.iterdir()] == ["dayfly.toml"]
 
 
+@pytest.mark.heavy
 def test_only_a_node_that_joins_has_the_records_and_it_has_them_at_once():
     with run_node() as first, run_node() as stranger:
         Client(first.url).post("hello", id="a", wait="all")

@@ -191,6 +191,7 @@ def test_a_burst_of_a_thousand_in_one_millisecond_keeps_its_order() -> None:
     assert [r.time_stamp for r in admission.records()] == burst
 
 
+@pytest.mark.heavy
 def test_time_stamps_run_ahead_of_the_clock_by_a_second_at_most() -> None:
     """Other nodes refuse records that are too far in the future, so time stamps must stay near the clock."""
     admission = Replica()

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -79,6 +80,7 @@ def do(admission: Replica, step: Post | Take | Pass | Sweep) -> None:
             admission.store.expire(admission.wall_ms, 1000)
 
 
+@pytest.mark.heavy
 @given(st.lists(steps, max_size=40))
 def test_no_record_is_readable_past_its_end_and_none_is_immortal(
     story: list[Post | Take | Pass | Sweep],
@@ -114,6 +116,7 @@ def test_the_bell_rings_exactly_once_for_every_new_record(story: list[Post | Tak
             assert told == []
 
 
+@pytest.mark.heavy
 @given(st.data(), st.permutations(range(12)))
 def test_any_order_of_arrival_leaves_the_same_records(data: st.DataObject, order: list[int]) -> None:
     """Nodes that receive the same records hold the same records.
@@ -130,6 +133,7 @@ def test_any_order_of_arrival_leaves_the_same_records(data: st.DataObject, order
     assert shuffled.records() == straight.records()
 
 
+@pytest.mark.heavy
 @given(
     st.lists(st.tuples(ids, raws, st.booleans()), max_size=8),
     st.integers(-30_000, 30_000),

@@ -122,6 +122,7 @@ with mock.patch("dayfly.Client.post", return_value="patched"), mock.patch("dayfl
 """
 
 
+@pytest.mark.heavy
 def test_it_can_first_be_imported_while_the_blocking_client_is_patched():
     subprocess.run([sys.executable, "-c", FIRST_IMPORT], cwd=ROOT, check=True)
 
@@ -141,7 +142,7 @@ def test_a_task_that_on_progress_starts_outlives_the_transfer(loop, monkeypatch)
         assert contexts[0].run(Client(server.url).show, "/") == {}
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @both
 def test_results_errors_and_progress_reach_the_loop(node, loop):
     async def main():

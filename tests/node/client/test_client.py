@@ -63,6 +63,7 @@ def test_a_record_can_have_a_title_and_a_short_ttl_and_be_retracted(node: NodePr
     assert client.retract("typo").held is False
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("last", [1, 999, 1000, 1001, 2001])
 def test_the_newest_records_come_in_their_order(node: NodeProcess, last: int) -> None:
     """`last` gives the newest records, oldest first, also if the client needs several requests."""

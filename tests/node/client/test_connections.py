@@ -57,6 +57,7 @@ def test_no_connection_to_an_earlier_release_is_kept():
     assert connections(mock) == [0, 1]
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 def test_a_fork_has_its_own_connection_and_nobody_has_to_close():
     program = """if True:
@@ -85,6 +86,7 @@ def test_long_waits_hold_back_no_request(monkeypatch):
         assert list(answers) == [{}] * len(paths)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("since", ["now", "all"])
 def test_watches_queue_while_their_node_stalls(monkeypatch, since):
     """Otherwise a hundred of them pile up at a busy node, which resets those beyond its limit."""
@@ -109,6 +111,7 @@ def test_a_hundred_threads_share_a_client(node):
     assert len(ids) == 1000
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 def test_a_hundred_clients_take_turns_on_one_address(node):
     """In the second round, the node has closed each kept connection to make room."""

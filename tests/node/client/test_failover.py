@@ -47,6 +47,7 @@ def health(node):
     return node.ask("GET", "/readyz", prefer="health").headers["dayfly-health"]
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 def test_a_frozen_node_is_left_once_and_its_late_request_changes_nothing():
     """The relay hides the client's reset, as a proxy does, so the thawed node runs the request."""
@@ -291,6 +292,7 @@ def test_a_log_handler_that_raises_does_not_stop_a_failover(monkeypatch):
         assert serving(Client(str(free_port()), mock.url)) == mock.url
 
 
+@pytest.mark.heavy
 def test_a_script_without_logging_prints_no_failure_but_still_an_outdated_answer():
     program = "import dayfly, sys; dayfly.Client(*sys.argv[1:]).show('/')"
     with mock_node(200, {"dayfly-incomplete": "full"}) as mock:

@@ -21,6 +21,7 @@ def send(client, name, data=b"keys", **options):
     return client.send(io.BytesIO(data), name=name, version=True, **options)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("token", ["reads", "writes"])
 def test_an_unchanged_file_is_renewed_past_half_of_its_life(monkeypatch, token):
     with lone_node() as node:

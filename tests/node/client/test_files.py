@@ -53,6 +53,7 @@ def test_a_file_comes_back_as_it_was_sent(node: NodeProcess, tmp_path: Path, siz
     assert ([*tmp_path.iterdir()], path.read_bytes()) == ([path], noise(size))
 
 
+@pytest.mark.heavy
 @pytest.mark.also_https
 def test_a_broken_connection_costs_little(node: NodeProcess) -> None:
     """An upload and a download continue where they stopped."""

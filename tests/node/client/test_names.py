@@ -201,6 +201,7 @@ def test_a_name_that_is_unknown_at_the_start_is_expanded_at_once(dns, monkeypatc
     assert f"{url} [127.0.0.1] is back" in caplog.messages
 
 
+@pytest.mark.heavy
 def test_a_running_watch_learns_the_new_addresses_of_its_name(dns, monkeypatch):
     monkeypatch.setattr("node.client.stream.KEEPALIVE_S", 1)
     monkeypatch.setattr("node.client.resolver.REFRESH_S", 0)

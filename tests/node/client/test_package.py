@@ -10,6 +10,7 @@ import dayfly
 from node.version import VERSION
 
 
+@pytest.mark.heavy
 def test_dir_and_help_show_the_public_names():
     assert [name for name in dir(dayfly) if not name.startswith("__")] == dayfly.__all__
     assert dayfly.__version__ == VERSION

@@ -59,6 +59,7 @@ def test_all_calls_pass_a_proxy_in_trouble(node, status):
             assert proxy.requests
 
 
+@pytest.mark.heavy
 @pytest.mark.usefixtures("patient_probes")
 def test_a_listing_repeats_a_page_on_its_busy_node(node, monkeypatch):
     """The second address stands for a node that would not know the cursor."""

@@ -177,6 +177,7 @@ def test_a_repeat_with_the_ids_of_the_error_stores_each_record_once(node):
     assert stored(node, "cut/") == texts
 
 
+@pytest.mark.heavy
 @pytest.mark.usefixtures("batches_of_three")
 def test_new_ids_get_the_prefix_of_the_token_also_in_a_repeat(tmp_path):
     key = str(tmp_path / "cluster.key")
@@ -199,6 +200,7 @@ def test_receipts_warn_of_an_isolated_node():
     assert receipt.warning.startswith(f"ended. {mock.url} has lost its peers")
 
 
+@pytest.mark.heavy
 def test_a_later_watch_does_not_take_the_burst_for_new(node):
     client = Client(node.url)
     client.post_many(["old"] * 1000, prefix="burst/")

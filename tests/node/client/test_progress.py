@@ -251,6 +251,7 @@ def test_a_state_forgets_expired_records(monkeypatch) -> None:
 # --- replays and checkpoints ----------------------------------------------------------------------------
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("count", [1100, 3000])
 def test_a_replay_beyond_the_memory_repeats_only_the_oldest_records(count, monkeypatch) -> None:
     monkeypatch.setattr("node.client.progress.Seen", lambda: Seen(1000))

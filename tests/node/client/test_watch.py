@@ -40,7 +40,7 @@ def test_a_watch_begins_at_the_call(node, monkeypatch, clock_error_s):
             assert watch.next(30).raw == "after"
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize("since", ["now", "all", "100ms"])
 def test_the_first_state_is_a_position(node, monkeypatch, since):
     client = Client(node.url)
@@ -225,6 +225,7 @@ def test_watches_outlive_an_outage_at_their_start():
             assert not any(each.is_silent for each in (raising, waiting, values))
 
 
+@pytest.mark.heavy
 def test_a_watch_goes_on_once_its_token_is_right(tmp_path):
     token = "t" * 32
     file = tmp_path / "token"
@@ -243,6 +244,7 @@ def test_a_watch_goes_on_once_its_token_is_right(tmp_path):
         assert not watch.is_silent
 
 
+@pytest.mark.heavy
 def test_a_position_is_small_and_skips_nothing(node):
     client = Client(node.url)
     position = client.watch(prefix="small/").position()

@@ -22,7 +22,7 @@ def was_refused(node):
     return any(peer.code in ("clock", "certificate") for peer in node.cluster.status().peers)
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize("keyed", [False, True])
 @pytest.mark.parametrize("offset_ms", [-YEARS_MS, -HOUR_MS, YEARS_MS])
 async def test_of_two_nodes_the_one_that_joins_with_a_wrong_clock_refuses_until_it_is_set(
@@ -57,6 +57,7 @@ async def test_a_right_node_that_joins_one_from_before_2026_accepts(tmp_path, ke
         assert (accepts(right), accepts(wrong)) == (True, False)
 
 
+@pytest.mark.heavy
 async def test_of_two_nodes_that_join_each_other_the_newcomer_refuses(tmp_path):
     address = f"127.0.0.1:{free_port()}"
     async with nodes(tmp_path) as start:
@@ -81,6 +82,7 @@ async def test_of_two_linked_nodes_the_one_whose_clock_jumps_refuses_at_once(tmp
         assert (accepts(seed), accepts(joiner)) == (False, True)
 
 
+@pytest.mark.heavy
 async def test_a_seed_whose_clock_was_set_earlier_is_not_blamed_for_a_wrong_newcomer(tmp_path):
     async with nodes(tmp_path) as start:
         seed = await start(-YEARS_MS)
@@ -157,6 +159,7 @@ async def test_a_lone_node_logs_what_a_jump_forward_cost(tmp_path, autojump_cloc
         assert accepts(node)
 
 
+@pytest.mark.heavy
 async def test_a_lone_node_keeps_a_record_from_the_future_for_one_ttl(tmp_path, autojump_clock):
     async with nodes(tmp_path) as start:
         node = await start(YEARS_MS)
@@ -215,6 +218,7 @@ def loaded(clock):
     return store, record
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("first_offset_ms", [-48 * HOUR_MS, 0], ids=["starts behind", "jumps back"])
 async def test_a_peer_that_is_behind_too_does_not_cost_the_loaded_records(tmp_path, first_offset_ms):
     store, record = loaded(Clock(0))

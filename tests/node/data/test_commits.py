@@ -66,6 +66,7 @@ async def test_a_record_is_saved_even_if_its_client_disconnects(tmp_path: Path) 
         assert store.report.restored == 2
 
 
+@pytest.mark.heavy
 async def test_disk_errors_are_reported_at_once_and_end_by_themselves(tmp_path: Path) -> None:
     """While the disk fails, clients get the error at once. When the disk works again, waiting works too."""
     with closing(JournalStore(TTL_MS, None, DataDir(tmp_path / "data"), T0)) as store:

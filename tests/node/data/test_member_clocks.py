@@ -97,6 +97,7 @@ async def test_a_member_that_starts_ahead_beside_a_running_one_refuses_and_both_
             assert "the clock of nas is 2 days behind this node's" in str(Board(pi)._gather())
 
 
+@pytest.mark.heavy
 async def test_a_second_restart_does_not_make_a_clock_credible_that_is_years_ahead(tmp_path):
     house = House(tmp_path, None)
     await house.meet()

@@ -87,6 +87,7 @@ def test_the_report_of_damage_outlasts_a_restart(name, files, tmp_path):
     assert start(tmp_path) == (entries, loss)
 
 
+@pytest.mark.heavy
 def test_a_torn_write_is_no_damage(files, tmp_path):
     saved = SavedRegistry(tmp_path, "one".split)
     saved.write(SNAPSHOT)

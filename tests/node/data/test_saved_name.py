@@ -3,10 +3,13 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from node.data.saved_name import name_of_host, saved_name
 from node.names.new_name import new_name
 
 
+@pytest.mark.heavy
 def test_a_name_is_two_words() -> None:
     """The same random bytes always give the same name, and others nearly always another."""
     names = [new_name(number.to_bytes(8)) for number in range(16_000)]

@@ -26,6 +26,7 @@ def test_a_mark_decides_the_encoding(text, encoding, charset):
     assert decode(f"\ufeff{text}".encode(encoding), charset) == text
 
 
+@pytest.mark.heavy
 @MANY
 @given(TEXTS, st.sampled_from(UNICODE))
 def test_a_declared_unicode_encoding_is_obeyed(text, encoding):
@@ -39,6 +40,7 @@ def test_utf8_stays_under_a_wrong_charset(text, charset):
     assert decode(text.encode(), charset) == text
 
 
+@pytest.mark.heavy
 @MANY
 @given(st.lists(st.integers(32, 255), min_size=6).map(bytes), st.sampled_from(LEGACY))
 def test_a_declared_legacy_charset_is_obeyed(data, charset):
@@ -48,6 +50,7 @@ def test_a_declared_legacy_charset_is_obeyed(data, charset):
     assert decode(sent, charset) == sent.decode(charset)
 
 
+@pytest.mark.heavy
 @MANY
 @given(st.binary(max_size=40), st.sampled_from(["", "utf-16", "zlib", "idna", "a\0", "hex"]))
 def test_any_bytes_give_a_text_or_a_reason_and_signed_ones_never_change(data, charset):
@@ -108,6 +111,7 @@ def test_the_charset_of_a_content_type():
     assert charset_of("text/plain") == ""
 
 
+@pytest.mark.heavy
 @MANY
 @given(st.integers(0, 99), st.integers(0, 59), st.integers(0, 59_999), st.sampled_from(["", " "]))
 def test_the_terms_of_a_duration_add_up(hours, minutes, ms, gap):
@@ -143,6 +147,7 @@ def test_other_priorities():
         required_level("6")
 
 
+@pytest.mark.heavy
 @MANY
 @given(st.text(st.characters()))
 def test_a_shown_name_finds_the_original(name):
@@ -151,6 +156,7 @@ def test_a_shown_name_finds_the_original(name):
     assert display_key(shown) == display_key(unicodedata.normalize("NFD", name)) == display_key(name)
 
 
+@pytest.mark.heavy
 @MANY
 @given(st.text(st.characters(), max_size=300))
 def test_a_saved_name_stays_in_its_folder(name):

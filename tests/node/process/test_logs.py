@@ -40,7 +40,7 @@ PIPE_BYTES = 4096
 """The smallest buffer that Linux allows for a pipe."""
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize("log_format", ["text", "json"])
 def test_a_terminal_does_not_obey_what_a_peer_wrote(log_format: str) -> None:
     """An escape sequence in a peer's name is shown as text in the log."""

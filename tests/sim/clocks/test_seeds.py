@@ -11,7 +11,7 @@ SEEDS = seeds(12, quick=3)
 SEEDS += [seed for seed in (77, 200, 237, 312) if seed >= len(SEEDS)]
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", SEEDS)
 def test_everything_works_once_the_clocks_are_right(seed):
     Run(seed).run()

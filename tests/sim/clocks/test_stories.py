@@ -20,7 +20,7 @@ def correct(cluster, restarts=False):
     return cluster.world.living()[0], corrected_s
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @AHEAD
 def test_heartbeats_go_on_after_one_was_sent_with_a_clock_that_was_ahead(ahead_s, restarts):
     cluster = ClockCluster()
@@ -33,7 +33,7 @@ def test_heartbeats_go_on_after_one_was_sent_with_a_clock_that_was_ahead(ahead_s
     assert len(cluster.heard(corrected_s, "beat")) in (3, 4, 5)
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @AHEAD
 @pytest.mark.parametrize("failure", ["", "broken"])
 def test_the_next_report_replaces_one_from_the_future(ahead_s, restarts, failure):
@@ -76,6 +76,7 @@ def test_a_silent_check_rings_once_a_period_after_the_correction(ahead_s, restar
     assert cluster.heard(corrected_s) == ["missing", "back"]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("reports", [False, True])
 def test_nothing_changes_when_the_clock_reaches_a_report_from_the_future(reports):
     cluster = ClockCluster(1)
@@ -127,6 +128,7 @@ def test_neither_a_rate_limit_nor_a_retry_after_outlasts_the_correction():
     cluster.wait_for(cluster.post(host), 30)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("behind_s", [40 * 60, MONTH_S])
 def test_nodes_that_all_start_behind_take_reports_and_forward_posts(behind_s):
     cluster = ClockCluster()
@@ -160,6 +162,7 @@ def test_a_late_check_stays_late_for_a_clock_that_is_behind():
     assert host.state(NAME) == "late"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("pause_s", "held_s"), [(120, 120), (DAY_S, 600)])
 def test_a_pause_from_the_future_holds_ten_minutes_at_most_and_ends_no_other(pause_s, held_s):
     cluster = ClockCluster(1)
@@ -178,6 +181,7 @@ def test_a_pause_from_the_future_holds_ten_minutes_at_most_and_ends_no_other(pau
     assert host.state("jobs/b") == "paused"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("behind_s", [40 * 60, MONTH_S])
 def test_a_pause_holds_while_the_nodes_wait_for_the_right_time(behind_s):
     cluster = ClockCluster()
@@ -193,6 +197,7 @@ def test_a_pause_holds_while_the_nodes_wait_for_the_right_time(behind_s):
     assert cluster.phone() == []
 
 
+@pytest.mark.heavy
 def test_a_check_that_was_retracted_in_the_future_can_be_defined_again():
     cluster = ClockCluster()
     cluster.set_clocks(HOUR_S)
@@ -237,6 +242,7 @@ def test_a_node_that_jumps_ahead_beside_a_running_one_loses():
     assert [host for host in cluster.first if not host.watch.error()] == cluster.first[1:]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("ahead_s", [HOUR_S, YEAR_S])
 def test_a_machine_that_was_reported_in_the_future_comes_back_and_is_reported_again(ahead_s):
     cluster = ClockCluster()
@@ -270,6 +276,7 @@ def test_a_report_by_a_clock_that_is_behind_costs_no_run_and_stays_the_newest():
     assert len(host.checks.reports.history(NAME).runs) == 4
 
 
+@pytest.mark.heavy
 def test_a_node_that_was_behind_knows_the_sender_again():
     cluster = ClockCluster()
     cluster.run(20)
@@ -292,7 +299,7 @@ def test_an_alarm_is_sent_although_a_clock_that_was_behind_dates_it_before_the_d
     assert [text.split()[0] for text in cluster.heard(corrected_s)] == ["missing"]
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("behind_s", [40 * 60, MONTH_S])
 def test_a_report_by_clocks_that_were_behind_rings_no_false_alarm_at_the_correction(behind_s, restarts):

@@ -95,6 +95,7 @@ def run(seed):
     return sum(client.partial_resets for client in floors)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", seeds(4, quick=1))
 async def test_no_record_is_missed(seed):
     assert run(seed) >= 5

@@ -27,6 +27,7 @@ def texts(host):
     return [value.raw for value in reversed(history_of(host.values, NAME))]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("ends", ["by itself", "by resume"])
 def test_the_last_failure_is_posted_once_when_the_pause_ends(ends):
     cluster, a, b = defined()

@@ -9,7 +9,7 @@ SEEDS = seeds(20, quick=3)
 
 
 # In seed 63, a value is reported just after a suspend and just before a power cut.
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", [*SEEDS, pytest.param(63, marks=pytest.mark.heavy, id="woken")])
 def test_no_alarm_is_lost_and_no_report_undoes_a_pause_or_a_retraction(seed):
     Run(seed).run()

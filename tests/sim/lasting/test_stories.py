@@ -18,6 +18,7 @@ def states(cluster):
     return {host.state(NAME) for host in cluster.world.living()}
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("hours", [48, 51, 16 * 24])
 @pytest.mark.parametrize("how", ["leave", "power", "no definition"])
 def test_an_overdue_check_rings_once_after_any_outage(hours, how):

@@ -6,6 +6,7 @@ from tests.seeds import seeds
 from tests.sim.later.seeds import Run
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", seeds(12, quick=1))
 def test_the_promises_hold_under_random_faults(seed):
     assert Run(seed).run()["plans"]

@@ -18,6 +18,7 @@ def replace_disk(house, box, away_s, id="0" * 16, how="power"):
     house.run(15)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("away_s", "before"), [(1, []), (30, ["nas is down"])])
 def test_a_new_disk_retires_the_old_member_and_says_so(away_s, before):
     house = House()
@@ -84,6 +85,7 @@ def test_a_node_can_leave_for_good():
     ends_with(house, "web is down")
 
 
+@pytest.mark.heavy
 def test_the_limit_of_members_holds_until_there_is_room(monkeypatch):
     for module in ("machines", "own_entry"):
         monkeypatch.setattr(f"cluster.registry.{module}.MEMBERS_MAX", 4)

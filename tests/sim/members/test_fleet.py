@@ -77,6 +77,7 @@ def test_one_bad_link_makes_nobody_miss_anybody(received):
     assert received["MemberStates"] > 0
 
 
+@pytest.mark.heavy
 def test_a_goodbye_reaches_the_nodes_without_a_link_to_it():
     fleet = Fleet(12, mesh_max=4)
     fleet.stop(fleet.boxes[-1], how="leave")
@@ -86,6 +87,7 @@ def test_a_goodbye_reaches_the_nodes_without_a_link_to_it():
         assert gone.known.stopped
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("mesh_max", [4, 64])
 def test_a_node_that_stops_does_not_tell_that_its_peers_have(mesh_max):
     fleet = Fleet(6, mesh_max=mesh_max)

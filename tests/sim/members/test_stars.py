@@ -25,6 +25,7 @@ def alarms(sites, cause="nas is down, or "):
     return sorted(f"{cause}{site} {LOST}" for site in sites)
 
 
+@pytest.mark.heavy
 def test_three_running_sites_name_a_dead_server_and_the_others_much_later():
     house, server, (off, *sites) = star(5)
     house.stop(off)
@@ -38,6 +39,7 @@ def test_three_running_sites_name_a_dead_server_and_the_others_much_later():
     assert sorted(house.said()[1:]) == alarms(sites)
 
 
+@pytest.mark.heavy
 def test_sites_that_return_one_by_one_report_neither_each_other_nor_the_second_server():
     house, server, sites = star(4, servers=2)
     house.stop(*house.boxes[:2])
@@ -92,6 +94,7 @@ def test_a_site_that_dies_while_the_server_is_off_is_reported_afterwards():
     ends_with(house, f"{dead} is down")
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(("how", "said"), [("power", ["nas is down"] * 2), ("leave", [])])
 def test_a_site_of_two_nodes_reports_only_the_server(how, said):
     house = House([WAIT_S] * 5, walls=house_walls([1, 2], [3, 4]))
@@ -119,6 +122,7 @@ def test_a_laptop_at_a_site_does_not_end_the_quiet_of_a_clean_stop():
     assert house.said() == []
 
 
+@pytest.mark.heavy
 def test_a_site_that_finds_a_way_around_the_dead_server_reports_the_others_again():
     house, server, _ = star(3)
     house.stop(server, house.boxes[3])
@@ -128,6 +132,7 @@ def test_a_site_that_finds_a_way_around_the_dead_server_reports_the_others_again
     assert "shed is down" in house.said()
 
 
+@pytest.mark.heavy
 def test_a_way_around_the_server_counts_only_until_the_server_is_back():
     house, server, sites = star(3)
     house.stop(server)
@@ -151,6 +156,7 @@ def two_homes():
     return house, *house.boxes[2:]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("how", "said"), [("power", ["desk is down"]), ("leave", [])])
 def test_a_machine_behind_a_second_relay_is_not_down_while_that_relay_is(how, said):
     house, relay, _ = two_homes()
@@ -159,6 +165,7 @@ def test_a_machine_behind_a_second_relay_is_not_down_while_that_relay_is(how, sa
     assert [record.raw for record in house.boxes[0].host.notices()] == said
 
 
+@pytest.mark.heavy
 def test_a_machine_that_died_with_a_second_relay_is_reported_after_the_relays_return():
     house, relay, behind = two_homes()
     house.stop(relay, behind)
@@ -168,6 +175,7 @@ def test_a_machine_that_died_with_a_second_relay_is_reported_after_the_relays_re
     ends_with(house, "desk is down", "desk is back", "shed is down")
 
 
+@pytest.mark.heavy
 def test_the_notice_of_a_site_that_went_earlier_does_not_stand_for_the_server():
     house, server, (off, *sites) = star(3)
     house.stop(off, how="leave")
@@ -178,6 +186,7 @@ def test_the_notice_of_a_site_that_went_earlier_does_not_stand_for_the_server():
     assert sorted(house.said()[-2:]) == alarms(sites)
 
 
+@pytest.mark.heavy
 def test_all_sites_ring_if_the_server_is_not_watched():
     house, server, sites = star(4, server_wait_s=0)
     house.stop(server)
@@ -185,6 +194,7 @@ def test_all_sites_ring_if_the_server_is_not_watched():
     assert sorted(house.said()) == alarms(sites, "")
 
 
+@pytest.mark.heavy
 def test_a_site_that_has_slept_does_not_know_who_else_rings():
     house, server, (site, *_) = star(2)
     house.pause(site, suspend=True)

@@ -31,6 +31,7 @@ def test_a_machine_is_reported_once_and_says_that_it_is_back():
     ends_with(house, "nas is down", "nas is back after 7 min")
 
 
+@pytest.mark.heavy
 def test_observers_that_ring_at_the_same_moment_store_one_record():
     for seed in range(2):
         house = House((10, 10, 10, 10), (0, 3, 7, 11), seed, delay_s=(0.01, 0.3))
@@ -39,6 +40,7 @@ def test_observers_that_ring_at_the_same_moment_store_one_record():
         ends_with(house, "nas is down")
 
 
+@pytest.mark.heavy
 def test_the_stale_link_of_a_laptop_that_wakes_does_not_make_a_crash_a_clean_stop():
     house = House((30, 0, 0, 30))
     nas, laptop, _, shed = house.boxes
@@ -55,6 +57,7 @@ def test_the_stale_link_of_a_laptop_that_wakes_does_not_make_a_crash_a_clean_sto
     ends_with(house, "shed is down")
 
 
+@pytest.mark.heavy
 def test_a_cut_that_one_observer_has_seen_does_not_shorten_the_wait_of_another():
     house = House((30, 30, 30, 0))
     nas, pi, desk, shed = house.boxes
@@ -71,6 +74,7 @@ def test_a_cut_that_one_observer_has_seen_does_not_shorten_the_wait_of_another()
     ends_with(house)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("how", "away_s"), [("kill", 7), ("power", 7), pytest.param("leave", 295, marks=pytest.mark.heavy)]
 )
@@ -227,6 +231,7 @@ def test_a_member_that_went_back_to_a_release_without_the_registry_is_still_watc
     ends_with(house, "nas is down", "nas is back")
 
 
+@pytest.mark.heavy
 def test_a_forgotten_machine_is_not_revived_by_an_old_disk_but_may_return():
     house = House()
     nas, pi, desk = house.boxes

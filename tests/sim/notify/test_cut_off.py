@@ -14,6 +14,7 @@ def house_of(count):
     return house
 
 
+@pytest.mark.heavy
 def test_a_small_group_says_once_that_it_may_be_cut_off():
     house = house_of(5)
     small, large = house.first[:2], house.first[2:]

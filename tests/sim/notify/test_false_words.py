@@ -68,6 +68,7 @@ def test_a_punctual_job_with_a_long_night_is_not_accused(home):
     assert house.phone("hook")[0] == "job has not reported"
 
 
+@pytest.mark.heavy
 def test_a_check_that_is_paused_behind_the_laptop_rings_only_after_the_pause(home):
     house, nas, laptop = home
     house.watch(nas, "job", every(20))
@@ -83,6 +84,7 @@ def test_a_check_that_is_paused_behind_the_laptop_rings_only_after_the_pause(hom
     assert text.startswith(ALARM)
 
 
+@pytest.mark.heavy
 def test_a_period_that_is_made_longer_behind_the_laptop_does_not_ring(home):
     house, nas, laptop = home
     house.watch(nas, "job", every(20))
@@ -95,6 +97,7 @@ def test_a_period_that_is_made_longer_behind_the_laptop_does_not_ring(home):
     assert house.phone() == []
 
 
+@pytest.mark.heavy
 def test_a_held_failure_that_was_mended_behind_the_laptop_is_not_told(home):
     house, nas, laptop = home
     house.watch(nas, "job", every(DAY_S))

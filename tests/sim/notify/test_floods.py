@@ -14,6 +14,7 @@ from validator.series import DOWN_TAG, FAILED_TAG, RECOVERED_TAG
 NTFY_SH = "ntfy+https://ntfy.sh/topic"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("chatter", "priority"), [("low", "urgent"), ("low", "default"), ("high", "urgent")])
 def test_a_message_does_not_wait_behind_chatter_of_a_lower_priority(chatter, priority):
     cluster = NotifyCluster((0,))
@@ -25,6 +26,7 @@ def test_a_message_does_not_wait_behind_chatter_of_a_lower_priority(chatter, pri
     assert cluster.receiver.texts()[-1] == "smoke in the garage"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("topic", "tag"), [("jobs", FAILED_TAG), ("nodes", DOWN_TAG)])
 def test_no_gap_grows_for_first_alarms_or_machines(topic, tag):
     cluster = NotifyCluster((0,))
@@ -41,6 +43,7 @@ def test_an_urgent_failure_does_not_wait_behind_other_failures():
     cluster.wait_for(cluster.post(host, "hot", "room", series="a", tags=FAILED_TAG, priority="urgent"), 0.5)
 
 
+@pytest.mark.heavy
 def test_the_daily_count_covers_all_destinations_at_ntfy_sh_and_survives_the_sender(monkeypatch):
     monkeypatch.setattr("node.apps.alerts.notify.daily_limit.REQUESTS_MAX", 20)
     monkeypatch.setattr("node.apps.alerts.notify.daily_limit.BUDGET_MIN", 0)

@@ -92,6 +92,7 @@ def test_reports_failures_and_alarms_count_in_full_stores(small):
     assert heard(house) == ["it broke", "jobs/a reports again", "jobs/a has not reported for 10 s"]
 
 
+@pytest.mark.heavy
 def test_a_refused_value_still_counts_as_a_report():
     house = house_with(0, 1, 2)
     nas = house.first[0]
@@ -131,6 +132,7 @@ def test_an_alert_that_cannot_pass_a_full_node_is_sent_by_a_node_that_has_it(is_
     assert sorted(heard(house)) == sorted(record.raw for record in house.posts)
 
 
+@pytest.mark.heavy
 def test_a_clients_tags_open_no_room_also_on_a_peer():
     house = house_with(1)
     nas, pi, vps = house.first

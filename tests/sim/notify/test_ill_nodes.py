@@ -88,6 +88,7 @@ def test_a_pause_of_the_machine_holds_back_its_trouble():
     assert house.phone() == [ILL]
 
 
+@pytest.mark.heavy
 def test_a_store_that_hovers_at_its_limit_is_one_trouble_and_the_heartbeat_goes_on():
     house = House((0,), limits={0: StoreLimits(records_max=300)})
     house.add_rule("beat", every_ms=20_000)

@@ -48,6 +48,7 @@ def test_the_last_word_agrees_with_the_status(seed):
     run_type(seed).run()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", SEEDS)
 def test_without_faults_no_message_is_needless(seed):
     CalmLastWordRun(seed).run()
@@ -373,6 +374,7 @@ def test_when_the_line_returns_the_phone_hears_nothing_that_the_links_disprove(c
     assert second.startswith("vps is back")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("url", [NTFY, WEBHOOK])
 def test_when_the_line_returns_only_what_links_may_disprove_waits_for_them(url):
     house, nas, pi = house_with("weekly", url=url)

@@ -120,6 +120,7 @@ def test_a_peer_that_lacks_the_lost_changes_is_no_repair(damage, laptop_is_new, 
     assert pi.checks.definition("jobs/nightly").schedule == NIGHTLY
 
 
+@pytest.mark.heavy
 def test_one_machines_registry_brings_back_a_cluster_that_was_lost():
     cluster = NotifyCluster((0, 0))
     pi, nas = cluster.first

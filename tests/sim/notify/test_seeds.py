@@ -15,6 +15,7 @@ def test_no_record_is_lost(seed):
 
 
 # In seed 481, a value for a webhook reaches the sender after a newer one.
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", [*SEEDS, pytest.param(481, marks=pytest.mark.heavy, id="overtaken")])
 def test_without_faults_each_record_arrives_once_and_in_order(seed):
     CalmRun(seed).run()

@@ -54,6 +54,7 @@ def test_only_three_sites_report_the_checks_of_the_others(chain):
     assert chain.open_alerts() == {}
 
 
+@pytest.mark.heavy
 def test_a_check_that_is_really_late_is_sent_when_the_link_returns(chain):
     chain.receiver.unreachable = {shop.machine for shop in chain.shops[:3]}
     del chain.tills["tills/3"]
@@ -65,6 +66,7 @@ def test_a_check_that_is_really_late_is_sent_when_the_link_returns(chain):
     assert chain.open_alerts()["tills/3"] == "late"
 
 
+@pytest.mark.heavy
 def test_a_failure_does_not_wait_behind_the_lateness_of_its_check(chain):
     shop = chain.tills.pop("tills/3")
     chain.sell(30)
@@ -73,6 +75,7 @@ def test_a_failure_does_not_wait_behind_the_lateness_of_its_check(chain):
     assert chain.senders_of("no paper") == [shop]
 
 
+@pytest.mark.heavy
 def test_a_job_that_recovers_and_then_dies_is_reported_at_once(chain):
     """Otherwise the phone's last word would be the recovery, because the three sites have had their say."""
     shop = chain.tills.pop("tills/3")

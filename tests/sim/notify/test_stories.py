@@ -36,6 +36,7 @@ def test_a_node_that_cannot_reach_the_receiver_gives_way():
     each_came_once(cluster)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("have_all_failed", "state"), [(False, "up"), (True, "failing")])
 def test_a_node_that_was_offline_does_not_leave_the_rule_failing(have_all_failed, state):
     """Its alert has expired when it returns, so no later request ends the failure."""
@@ -67,7 +68,7 @@ def test_nothing_is_lost_while_the_receiver_is_away():
     assert cluster.receiver.records() == cluster.posts
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize("disk", [True, False], ids=["restarted", "new"])
 def test_a_node_that_starts_repeats_nothing_and_displaces_nobody(disk):
     cluster = NotifyCluster(url=WEBHOOK)
@@ -86,6 +87,7 @@ def test_a_node_that_starts_repeats_nothing_and_displaces_nobody(disk):
     each_came_once(cluster)
 
 
+@pytest.mark.heavy
 def test_a_sender_that_wakes_goes_to_the_end_of_the_line():
     cluster = NotifyCluster(url=WEBHOOK)
     sender, *others = cluster.in_line()
@@ -125,6 +127,7 @@ def test_a_sender_that_returns_from_a_split_waits_for_the_receipts():
     each_came_once(cluster)
 
 
+@pytest.mark.heavy
 def test_retry_after_binds_all_nodes():
     cluster = NotifyCluster()
     sender, receiver = cluster.in_line()[0], cluster.receiver
@@ -139,6 +142,7 @@ def test_retry_after_binds_all_nodes():
     assert accepted_s - refused_s >= 40
 
 
+@pytest.mark.heavy
 def test_a_receipt_outlives_a_record_from_a_clock_that_is_ahead():
     """A receipt with the sender's time would expire 40 s before the record, and a restart forgets it."""
     cluster = NotifyCluster((0, 0, 40_000), ttl_s=120)
@@ -154,6 +158,7 @@ def test_a_receipt_outlives_a_record_from_a_clock_that_is_ahead():
     each_came_once(cluster)
 
 
+@pytest.mark.heavy
 def test_a_message_that_is_refused_holds_up_no_other():
     cluster = NotifyCluster()
     host = cluster.first[0]

@@ -11,6 +11,7 @@ from tests.sim.thin.steady import SteadyRun
 # In seed 122, bursts fill both queues before the first ping of a new link is answered.
 # In seed 166, a requested text of 1 MB waits behind pushes for longer than a timeout.
 # In seed 402, a neighbour on the LAN gets a long text that a node still awaits from the other site.
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "seed",
     [
@@ -25,6 +26,7 @@ def test_the_nodes_converge_and_close_no_link_on_which_bytes_arrive(seed):
 
 
 # In seed 23, both sides have posted before short windows.
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", [*seeds(5, quick=0), pytest.param(23, id="windows")])
 def test_few_records_come_twice_and_an_urgent_one_waits_for_one_write(seed):
     CostRun(seed).run()

@@ -32,6 +32,7 @@ def test_a_frame_arrives_in_parts_at_the_rate_of_the_wire():
     assert took_s == pytest.approx(0.35 + (sites.uplink.carried_bytes - before_bytes) / 8_000, abs=0.5)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("queue_s", [3, 6])
 def test_an_upload_ends_no_link(queue_s):
     sites, _, shop = linked(2000, 150, queue_s)
@@ -53,6 +54,7 @@ def test_an_idle_link_outlasts_the_backoff_of_tcp_when_others_suddenly_fill_the_
     assert (vps.links, shop.links) == links
 
 
+@pytest.mark.heavy
 def test_late_pongs_do_not_silence_the_receiver_of_a_burst():
     """The path is so short that it has the timeouts of a LAN."""
     sites, vps, shop = linked(256, 1, 1)
@@ -78,6 +80,7 @@ def test_nodes_link_and_repair_over_a_long_round_trip(round_trip_ms):
     assert sites.duplicates == 0
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("restarted", [None, "vps", "shop"])
 @pytest.mark.parametrize(("count", "length"), [(1_500, 600), (100, 10_000)])
 def test_each_window_brings_new_records(restarted, count, length):
@@ -97,6 +100,7 @@ def test_each_window_brings_new_records(restarted, count, length):
     assert len(shop) == count + 10
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("link", [(256, 150, 1), (64, 700, 2)], ids=str)
 @pytest.mark.parametrize("is_cut", [True, False], ids=["backlog", "burst"])
 def test_a_record_crosses_the_link_once(link, is_cut):
@@ -121,6 +125,7 @@ def test_a_short_lived_batch_crosses_the_link_once():
     assert short_lived_batches(sites, shop, 100, 4_000, 2) <= DUPLICATE_SHARE_MAX
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("link", [(64, 700, 2), (128, 150, 1), (256, 150, 1)], ids=str)
 def test_a_long_text_crosses_once_and_is_not_taken_for_a_wrong_clock(link):
     """Pings wait behind the text, on the thinnest link for longer than clocks may differ."""
@@ -144,6 +149,7 @@ def test_a_new_node_is_not_ready_while_a_long_text_arrives():
     assert not shop.engine.gaps
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("count", "length"), [(1_000, 2_000), (2, 1_000_000)])
 def test_a_slow_peer_stalls_no_repair_between_others(count, length):
     """Both nodes of one site are catching up with the other site, which takes minutes."""
@@ -161,6 +167,7 @@ def test_a_slow_peer_stalls_no_repair_between_others(count, length):
     assert len(vps) <= count
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("mesh", [(64, 48), (4, 3)], ids=["full mesh", "partial views"])
 def test_a_new_node_copies_from_one_far_peer_at_a_time(mesh):
     sites = Sites(256, 150, 1)
@@ -195,6 +202,7 @@ def test_a_flood_of_urgent_records_starves_no_other():
     assert arrives(vps, ordinary, 30)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("link", [(2000, 700, 1), (256, 150, 1)], ids=str)
 def test_a_catch_up_fills_the_link_and_a_fresh_post_overtakes_it(link):
     sites = Sites(*link)
@@ -215,6 +223,7 @@ def test_a_catch_up_fills_the_link_and_a_fresh_post_overtakes_it(link):
     assert sites.duplicates <= 50
 
 
+@pytest.mark.heavy
 def test_a_backlog_behind_a_shared_history_is_copied_and_not_listed():
     sites, vps, shop = linked(2000, 700, 1)
     sites.share(sites.texts(3_100, 20))
@@ -226,6 +235,7 @@ def test_a_backlog_behind_a_shared_history_is_copied_and_not_listed():
     assert vps.engine.totals()["asked_total"] < 500
 
 
+@pytest.mark.heavy
 def test_single_posts_that_wait_are_compressed_together():
     """Uncompressed, they are over twice what the link carries."""
     sites, _, shop = linked(64, 150, 1, compresses=True)
@@ -248,6 +258,7 @@ def test_of_a_slow_links_overflow_only_urgent_records_are_announced(monkeypatch)
     sites.converge(90)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("compresses", [True, False])
 def test_more_pushes_than_the_link_carries_do_not_starve_a_catch_up(compresses):
     sites, vps, shop = linked(128, 150, 1, compresses=compresses)

@@ -14,6 +14,7 @@ def close_for(house, seconds):
     house.start(house.machines[1])
 
 
+@pytest.mark.heavy
 def test_each_outage_rings_once_and_is_told_for_one_ttl_after_the_link():
     house = Shop()
     for outages in (1, 2):
@@ -75,6 +76,7 @@ def test_posts_before_the_clock_is_set_are_told():
     assert len(house.alarms()) == 1
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(3))  # The ids decide which side pings.
 def test_a_link_just_before_the_expiry_is_in_time(seed):
     house = Shop(seed=seed)
@@ -98,6 +100,7 @@ def test_a_sleep_loses_no_post_that_has_arrived_or_has_its_own_ttl():
     assert not house.shop.losses()
 
 
+@pytest.mark.heavy
 def test_a_link_that_stays_up_raises_nothing_although_the_nodes_never_agree():
     house = Shop(limits={0: StoreLimits(records_max=20)})
     for _ in range(50):

@@ -37,7 +37,7 @@ def test_expired_rows_are_removed_ten_minutes_after_the_start_and_then_every_min
     assert removed_s == [600, 660, 720, 780]
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 def test_expired_records_leave_the_file(tmp_path: Path) -> None:
     """Thousands of records are removed in many small steps, also those from before a restart. All others
     stay.
@@ -174,6 +174,7 @@ def test_a_damaged_page_of_expired_records_does_not_keep_new_ones_from_the_disk(
         assert new in held(store, wall_ms)
 
 
+@pytest.mark.heavy
 def test_a_transaction_is_limited_in_size(tmp_path: Path) -> None:
     """Removed text is overwritten with zeros, which also go into the log. So 30 MB are removed in several
     steps.

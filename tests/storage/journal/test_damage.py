@@ -107,6 +107,7 @@ def test_a_damaged_page_costs_at_most_its_own_records(tmp_path: Path, journal: b
     assert lost
 
 
+@pytest.mark.heavy
 def test_a_file_that_was_cut_off_opens(tmp_path: Path, journal: bytes) -> None:
     """SQLite reads the pages that are still there."""
     for part in (1 / len(journal), 0.01, 0.3, 0.6, 0.99):
@@ -116,6 +117,7 @@ def test_a_file_that_was_cut_off_opens(tmp_path: Path, journal: bytes) -> None:
     assert len(found) > len(RECORDS) // 2
 
 
+@pytest.mark.heavy
 def test_a_damaged_log_loses_no_commit_before_the_damage(tmp_path: Path) -> None:
     """SQLite stops reading its log at the first wrong byte. Later commits are lost on this node, but other
     nodes have them.
@@ -186,6 +188,7 @@ def test_expired_records_of_a_damaged_file_do_not_come_back(tmp_path: Path, jour
         assert len(held(store)) >= 500 - LEAF_ROWS_MAX
 
 
+@pytest.mark.heavy
 def test_a_page_of_expired_records_in_the_place_of_another_does_not_stop_the_start(
     tmp_path: Path, journal: bytes
 ) -> None:

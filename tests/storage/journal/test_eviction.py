@@ -163,6 +163,7 @@ def test_a_repair_leaves_no_stray_copy_that_a_retraction_would_miss(tmp_path, mo
     assert path.read_bytes().count(b"text 007") == 1
 
 
+@pytest.mark.heavy
 def test_a_retracted_text_leaves_the_cache_and_the_disk_after_an_unfinished_read(tmp_path, monkeypatch):
     monkeypatch.setattr("storage.journal.rows.SLICE_S", -1)
     create_journal(tmp_path / "journal.sqlite", RECORDS)
@@ -174,6 +175,7 @@ def test_a_retracted_text_leaves_the_cache_and_the_disk_after_an_unfinished_read
         wait_for(lambda: not any(b"text 007" in path.read_bytes() for path in tmp_path.glob("journal*")))
 
 
+@pytest.mark.heavy
 def test_a_log_that_grew_during_a_read_is_emptied(store, tmp_path, monkeypatch):
     monkeypatch.setattr("storage.journal.file.LOG_BYTES_MAX", 100_000)
     wait_for(lambda: not store.writer._log_dirty)
@@ -202,6 +204,7 @@ def test_a_slice_of_only_damaged_rows_is_not_the_end(store, tmp_path):
     assert StoreReader(store).candidates(80, T0, 1) == [(82, RECORDS[81])]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("first_bytes", [b"\0\0\0", b"\xff"])
 def test_a_damaged_key_costs_no_other_record(store, tmp_path, first_bytes):
     """Each search begins at the middle key of the root page, so that key can hide half of the rows."""

@@ -56,6 +56,7 @@ def add_until_error(store: JournalStore, raw: str = "x" * 500) -> int:
     return n
 
 
+@pytest.mark.heavy
 def test_a_store_survives_a_full_disk(small_disk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The store goes on in memory. It reports the trouble, keeps a limited number of unwritten records, and
     writes them when there is space.
@@ -146,6 +147,7 @@ def test_a_store_on_a_full_disk_opens_and_serves(small_disk: Path) -> None:
         assert held(store) == records
 
 
+@pytest.mark.heavy
 def test_a_damaged_journal_on_a_full_disk_is_left_as_it_is(small_disk: Path) -> None:
     """There is no space to repair it. The error says how much is needed, and nothing is lost."""
     records = [make_record(n, f"{n:04}" * 250) for n in range(300)]
@@ -163,6 +165,7 @@ def test_a_damaged_journal_on_a_full_disk_is_left_as_it_is(small_disk: Path) -> 
         assert held(store) == records
 
 
+@pytest.mark.heavy
 def test_a_store_survives_while_its_directory_is_gone(tmp_path: Path) -> None:
     """For example, somebody unmounts the disk by mistake and mounts it again. The store reports the trouble
     and then recovers by itself.

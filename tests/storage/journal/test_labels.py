@@ -57,6 +57,7 @@ def test_an_older_release_can_read_the_file_until_it_has_something_new(
     assert version(tmp_path) == 2
 
 
+@pytest.mark.heavy
 def test_a_text_that_was_retracted_leaves_the_disk_within_a_second(tmp_path: Path) -> None:
     """Neither the file nor its log contains the text any more, although the node is busy."""
     secret = make_record(1, "a secret " * 1_000, "gone")

@@ -230,6 +230,7 @@ def test_the_next_record_of_an_id_keeps_its_row_when_its_time_comes(tmp_path):
     assert new.key in rows(tmp_path)
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("seed", range(12))
 def test_after_any_damage_a_store_has_all_records_or_says_so(tmp_path, journal, seed):
     content = bytearray(journal.read_bytes())

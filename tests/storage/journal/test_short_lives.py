@@ -66,6 +66,7 @@ def test_short_lives_neither_grow_the_journal_nor_crowd_out_posts(tmp_path, cloc
     assert (tmp_path / "journal.sqlite").stat().st_size < 300_000  # all records take 3 MB
 
 
+@pytest.mark.heavy
 def test_a_backlog_of_ended_rows_takes_no_place_from_posts(tmp_path, clocks, monkeypatch):
     """The rows from before a start all become due at once."""
     with closing(open_journal(tmp_path)) as store:

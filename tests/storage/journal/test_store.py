@@ -66,6 +66,7 @@ def test_a_new_record_after_a_restart_must_be_written_too(tmp_path: Path) -> Non
         assert store.writer.durable_seq == 2
 
 
+@pytest.mark.heavy
 def test_many_records_share_a_commit(tmp_path: Path) -> None:
     """One transaction can hold up to a thousand records, so thousands of records need few of them."""
     with closing(open_journal(tmp_path)) as store:

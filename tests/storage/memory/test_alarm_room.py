@@ -31,6 +31,7 @@ def add_alarms(store, topic, part, raw="x"):
     return stored(store.add_with_alarms(records(topic, raw, "tags: node-down\n"), NOW, lambda _: part))
 
 
+@pytest.mark.heavy
 def test_each_part_has_its_own_bounds_and_tombstones_keep_their_reserve(store):
     assert [add_alarms(store, str(part), part) for part in ("a", "b", None)] == [5, 5, 0]
     assert add_alarms(store, "large", "c", "x" * 3_000_000) == 2

@@ -22,6 +22,7 @@ def make_record(n: int, raw: str = "hello") -> Record:
     return Record.of(f"{n:032x}", raw, sign(raw), T0 + n)
 
 
+@pytest.mark.heavy
 @given(
     segment=st.integers(1, 5),
     count=st.integers(0, 30),
@@ -98,6 +99,7 @@ def test_memory_stays_the_same_while_records_are_replaced() -> None:
     assert used - filled < 70 * count
 
 
+@pytest.mark.heavy
 def test_the_garbage_collector_does_not_visit_every_record() -> None:
     """Otherwise the pauses of the garbage collector would grow with the number of records."""
     store = MemoryStore(TTL_MS)

@@ -46,6 +46,7 @@ async def test_each_file_of_a_batch_is_a_version_of_its_name_or_refused_alone(ru
         assert (await client.read("d/key"), client.used) == (b"new", 5)
 
 
+@pytest.mark.heavy
 async def test_a_malformed_batch_and_a_failing_disk_store_nothing(running, monkeypatch):
     async with running() as client:
         for rest, status in [
@@ -128,6 +129,7 @@ async def test_a_batch_stops_exactly_at_the_most_files(running, monkeypatch):
         assert client.node.get("c") is None
 
 
+@pytest.mark.heavy
 async def test_a_batch_has_no_video_encoded_for_a_token_without_that_right(running):
     async with running() as client:
         await client.batch(entry("b/film.mp4", b"film"))

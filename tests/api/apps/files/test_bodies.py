@@ -43,6 +43,7 @@ async def test_only_files_can_be_endless() -> None:
         await files_in(FIELD, bytes(100_000))
 
 
+@pytest.mark.heavy
 async def test_a_damaged_form_raises_nothing_but_a_problem() -> None:
     rng = Random(1)
     for _ in range(2_000):

@@ -3,6 +3,7 @@
 import json
 from hashlib import sha256
 
+import pytest
 import trio
 
 from node.apps.files import folders
@@ -10,6 +11,7 @@ from node.apps.values.values import Values
 from tests.api.access.endpoints import ADMIN, private_node
 
 
+@pytest.mark.heavy
 async def test_each_version_is_parsed_once_however_many_entries_name_it(monkeypatch):
     count, parsed, manifest_of = 50, [], folders.manifest_of
     contents = [b"%d" % number for number in range(count)]
@@ -27,6 +29,7 @@ async def test_each_version_is_parsed_once_however_many_entries_name_it(monkeypa
     assert count <= len(parsed) <= 3 * count
 
 
+@pytest.mark.heavy
 async def test_other_tasks_run_between_the_lookups_of_a_large_index(monkeypatch):
     turns, seen_in, plain = [0], [], Values.plain
     index = {"origin": "o", "coming": [str(number) for number in range(5_000)]}

@@ -47,6 +47,7 @@ def uploads_in(data_dir: Path) -> list[Path]:
     return [folder for folder in folders(data_dir) if folder.name.startswith("upload")]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("size", [0, 1, MIB - 1, MIB, MIB + 1, 2 * MIB])
 @pytest.mark.also_https
 def test_a_file_comes_back_as_it_was_sent(node: NodeProcess, size: int) -> None:
@@ -249,6 +250,7 @@ def test_retracting_cuts_a_download_and_spares_the_same_bytes_under_another_id(n
     assert node.ask("GET", "/v1/files/large").body == LARGE
 
 
+@pytest.mark.heavy
 def test_curl_and_wget_upload_and_continue(node: NodeProcess, tmp_path: Path) -> None:
     data, path = noise(3 * MIB), tmp_path / "photo.jpg"
     path.write_bytes(data)

@@ -155,6 +155,7 @@ async def test_the_rate_limit_counts_published_messages() -> None:
         assert 2 <= len(it.node) < 9
 
 
+@pytest.mark.heavy
 async def test_a_lost_listener_does_not_block_others() -> None:
     """Sending to a client that has gone must end, and must not block other clients."""
     async with live(HttpLimits(linger_timeout_s=0.3)) as it:

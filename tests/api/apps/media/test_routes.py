@@ -58,6 +58,7 @@ def test_the_manifest_for_dash_names_exactly_the_bytes_of_each_index(node: NodeP
         assert index.body[:8] == len(index.body).to_bytes(4) + b"sidx"
 
 
+@pytest.mark.heavy
 def test_a_foreign_player_finds_every_picture_through_hls(node: NodeProcess) -> None:
     command = "ffprobe -v error -count_packets -show_entries stream=codec_name,nb_read_packets -of json"
     found = subprocess.check_output([*command.split(), f"{node.url}{VIDEO}/master.m3u8"])
@@ -250,6 +251,7 @@ def test_no_route_of_jobs_describes_a_file_to_a_client_that_may_not_read() -> No
         assert node.ask("GET", "/v1/jobs").status == 401
 
 
+@pytest.mark.heavy
 def test_a_posted_name_means_its_newest_version_unless_it_is_exact() -> None:
     with lone_node("--encoders", "0") as node:
         first, second = (put(node, "one.mp4?version=1&encode=no", data)["id"] for data in (b"1", b"2"))

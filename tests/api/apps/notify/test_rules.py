@@ -24,6 +24,7 @@ def key_file(tmp_path, monkeypatch):
     return str(file)
 
 
+@pytest.mark.heavy
 async def test_a_rule_is_as_old_as_the_slowest_clock_and_their_number_is_limited(key_file, monkeypatch):
     async with site(key_file=key_file) as it:
         monkeypatch.setattr(it.node.cluster, "least_offsets_ms", lambda: [5_000, -50_000])
@@ -50,6 +51,7 @@ async def test_a_check_is_named_until_a_rule_takes_its_alarm(key_file):
             assert ("the alarms of jobs/a" in warnings) == is_named, name
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("awake_s", "cannot_send", "expected", "reason"),
     [

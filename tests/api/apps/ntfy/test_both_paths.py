@@ -124,6 +124,7 @@ async def test_a_poll_needs_the_right_to_read(on_both):
     assert statuses(await on_both(sent, credentials=credentials)) == [401, 200]
 
 
+@pytest.mark.heavy
 async def test_a_poll_that_must_be_streamed_goes_on_to_quart():
     async with live(fast=True) as node:
         client = await node.server.client()
@@ -155,6 +156,7 @@ async def test_attachments(on_both):
     ]
 
 
+@pytest.mark.heavy
 async def test_credentials_and_guesses(on_both):
     credentials = Credentials(write_token=sha256(b"pen").digest(), read_token=sha256(b"eye").digest())
     right, page = b"Authorization: Bearer pen", b"Origin: https://page.example"

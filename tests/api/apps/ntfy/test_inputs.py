@@ -21,6 +21,7 @@ async def texts(node, target):
     return [message["message"] for message in events(await ask(node, "GET", target))]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("cases", [AS_IN_NTFY, BEYOND_NTFY], ids=["as in ntfy", "beyond ntfy"])
 async def test_a_message_arrives_as_it_was_meant(cases):
     async with live() as node:
@@ -30,6 +31,7 @@ async def test_a_message_arrives_as_it_was_meant(cases):
         assert events(await ask(node, "GET", "/t/json?poll=1")) == [json.loads(a.body) for a in answers]
 
 
+@pytest.mark.heavy
 async def test_a_refusal_names_the_cause():
     async with live() as node:
         wrong = []

@@ -14,6 +14,7 @@ async def polled(it, query=""):
     return events(await ask(it, "GET", f"/alerts/json?poll=1&{query}"))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("fast", [False, True])
 async def test_a_message_waits_however_its_time_is_sent(fast):
     names = ("In", "At", "Delay", "X-In", "X-At", "X-Delay")
@@ -92,6 +93,7 @@ async def test_a_message_comes_as_announced_also_after_one_that_was_posted_meanw
         assert await polled(it, f"scheduled=1&since={meanwhile['id']}") == [announced]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("renewal", ["?in=1h", ""], ids=["by a plan", "by a message"])
 async def test_a_false_alarm_leaves_the_phone_and_takes_no_newer_message_with_it(renewal):
     async with live() as cut_off, live() as informed:

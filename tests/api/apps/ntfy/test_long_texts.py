@@ -70,6 +70,7 @@ async def test_an_external_attachment_is_only_a_name_and_a_link():
     assert "attachment" not in script
 
 
+@pytest.mark.heavy
 async def test_a_long_body_may_take_longer_than_a_short_one(virtual_clock):
     """Phones upload slowly, and only its end shows whether a body is a text."""
     async with live(HttpLimits(body_timeout_s=0.2)) as node:

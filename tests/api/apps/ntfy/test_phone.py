@@ -29,6 +29,7 @@ def arrive(node: Node, text: str, age_s: float, label: str = "") -> str:
     return id
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("ends", ["delete", "clear"])
 async def test_no_end_is_sent_after_a_later_message_of_its_series(ends: str) -> None:
     async with live() as it:
@@ -51,6 +52,7 @@ async def test_a_record_that_is_named_like_the_series_renews_it_too() -> None:
         assert await replayed(it, "all") == ["full"]
 
 
+@pytest.mark.heavy
 async def test_a_reconnect_repeats_only_ten_seconds_but_misses_no_late_message() -> None:
     async with live() as it:
         for number in range(3):

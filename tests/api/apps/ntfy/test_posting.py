@@ -173,6 +173,7 @@ def test_headers_are_decoded_as_clients_encode_them(header: str, text: str) -> N
     assert NtfyParams({"title": header}, {}).value("title") == text
 
 
+@pytest.mark.heavy
 @given(st.text(), st.text())
 def test_every_title_and_text_come_through(title: str, message: str) -> None:
     """What a client sends as JSON is stored as it is, except for spaces at the ends, and control characters

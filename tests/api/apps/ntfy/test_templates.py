@@ -93,6 +93,7 @@ def test_alertmanager_lists_firing_alerts_first():
     )
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("template", ["alertmanager", "grafana"])
 @pytest.mark.parametrize(
     ("body", "said"),

@@ -57,6 +57,7 @@ def test_nonsense_is_refused_before_more_arrives(data: bytes) -> None:
     assert [type(each) for each in read(data)] == [str]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("count", [1_000, pytest.param(50_000, marks=pytest.mark.heavy)])
 def test_damaged_input_gives_the_same_result_wherever_it_is_split(count: int) -> None:
     rng = Random(count)

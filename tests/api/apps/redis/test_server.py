@@ -64,6 +64,7 @@ def wire(node: NodeProcess) -> Generator[Wire]:
         yield Wire(line)
 
 
+@pytest.mark.heavy
 def test_the_commands_of_the_legacy_broadcaster(nodes: list[NodeProcess]) -> None:
     """Its two services use go-redis 7, which writes in lower case and pings while it listens."""
     with wire(nodes[0]) as publisher, wire(nodes[1]) as listener:
@@ -304,6 +305,7 @@ def test_a_node_that_catches_up_sends_no_old_messages() -> None:
             listener.says(array(["message", "news", "new"]))
 
 
+@pytest.mark.heavy
 def test_a_clean_stop_answers_what_it_has_stored(tmp_path: Path) -> None:
     with cluster("--redis", str(free_port()), "--data-dir", str(tmp_path)) as c, ExitStack() as stack:
         node = c.add(multicast=False).wait_ready()
@@ -321,6 +323,7 @@ def test_a_clean_stop_answers_what_it_has_stored(tmp_path: Path) -> None:
         assert node.start().wait_ready().records == answered
 
 
+@pytest.mark.heavy
 def test_an_idle_connection_of_http_yields_to_a_client_of_redis() -> None:
     with cluster("--redis", str(free_port()), "--connections-max", "16") as c, ExitStack() as stack:
         node = c.add(multicast=False).wait_ready()

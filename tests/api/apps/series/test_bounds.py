@@ -33,7 +33,7 @@ async def test_a_failure_whose_output_is_retracted_during_a_pause_is_posted_with
         assert b"hunter2" not in (await it.ask("GET /v1/checks/a/b", ADMIN)).body
 
 
-@pytest.mark.heavy_after_first
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "line", ["GET /v1/records", "GET /v1/records?newest=1", "POST /listAllRecentData", "GET /v1/records/{id}"]
 )
@@ -67,6 +67,7 @@ async def test_a_new_pause_does_not_decode_all_others(monkeypatch):
         assert len(decoded) < 500 * 20
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("line", ["PUT /v1/checks/a/b?in=1h", "PUT /v1/pauses/a/?for=1h"])
 async def test_a_change_of_the_registry_gets_507_from_a_frozen_disk(line, monkeypatch):
     monkeypatch.setattr("api.publish.REGISTRY_SAVE_S_MAX", 0.2)

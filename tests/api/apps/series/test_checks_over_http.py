@@ -30,6 +30,7 @@ async def test_a_report_writes_its_definition_only_if_that_differs(pass_time):
         assert (await check_of(it), await heard(it)) == (None, [])
 
 
+@pytest.mark.heavy
 async def test_a_wrong_definition_changes_nothing_but_its_failure_is_posted(pass_time):
     rows = {
         "in=2y": ("bad-delay", "too long"),

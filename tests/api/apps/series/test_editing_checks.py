@@ -23,6 +23,7 @@ async def warning_of_report(it, query, *headers, name="a/b", token=ADMIN):
     return answer.headers.get("warning", "")
 
 
+@pytest.mark.heavy
 async def test_a_new_calendar_counts_from_the_change(pass_time):
     async with private_node() as it:
         pass_time(it.node, DAY_S - it.node.wall_ms() // 1000 % DAY_S + 2 * HOUR_S + 300)

@@ -198,6 +198,7 @@ async def test_a_failure_has_the_end_of_any_body_without_the_secret(monkeypatch)
         assert max(held) == PING_BYTES_MAX
 
 
+@pytest.mark.heavy
 async def test_a_signal_or_any_number_but_0_is_a_failure():
     cases = [
         ("TERM", 404, "signal TERM"),  # systemd's $EXIT_STATUS after a timeout
@@ -290,6 +291,7 @@ async def test_a_secret_is_masked_in_the_readable_log_too():
             assert posted(it)[-1] == f"a failed\n{text}"
 
 
+@pytest.mark.heavy
 async def test_runitor_starts_fails_retries_and_succeeds():
     """The requests follow `internal/api.go` of runitor."""
     async with private_node() as it:

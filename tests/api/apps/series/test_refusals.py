@@ -44,6 +44,7 @@ def fail_commits(node, monkeypatch):
     monkeypatch.setattr(node, "wait_until_safe", not_saved)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("trouble", "code"),
     [(fill_disk, "not-durable"), (link_old_peer, "old-peer"), (set_clock_back, "wrong-clock")],
@@ -128,6 +129,7 @@ async def test_a_failure_without_room_says_that_the_check_has_noted_it(pass_time
         assert await heard(it) == []
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("target", "state"),
     [

@@ -29,6 +29,7 @@ def kept(it):
     return [entry.key for entry in it.node.cluster.registry.table if b"the cause" in entry.value]
 
 
+@pytest.mark.heavy
 async def test_a_check_keeps_thirty_runs_and_its_last_success_however_old():
     async with private_node() as it:
         await it.json(f"PUT /v1/series/a/b?in=1h&back=back&took=1m30s&rid={rid(0)}", ADMIN, b"silent")
@@ -80,6 +81,7 @@ async def test_a_run_time_counts_from_the_start_with_the_same_id_or_else_the_las
         assert unstarted is None
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("suffix", ["0", "1"])
 async def test_a_run_counts_once_although_nothing_is_posted_for_it(suffix):
     async with private_node() as it:
@@ -131,6 +133,7 @@ async def test_a_constant_rid_fails_and_recovers(pass_time):
         assert posted(it) == ["a/b failed\none", "a/b failed\ntwo", "a/b reports again", "a/b failed\ntwo"]
 
 
+@pytest.mark.heavy
 async def test_the_failures_of_a_constant_rid_count_in_a_row(pass_time):
     async with private_node() as it:
         await define(it, "in=1h&failures=3")
@@ -142,6 +145,7 @@ async def test_the_failures_of_a_constant_rid_count_in_a_row(pass_time):
         assert posted(it) == ["a/b failed: exit code 1"]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("seconds", "headers"), [(20, ()), (1800, (f"Dayfly-Run: {rid(1)}",))])
 async def test_a_retried_success_does_not_end_a_later_failure(pass_time, seconds, headers):
     async with private_node() as it:
@@ -234,6 +238,7 @@ async def test_kept_output_is_erased(line):
         assert kept(it) == []
 
 
+@pytest.mark.heavy
 async def test_past_its_share_no_output_is_kept_and_the_client_is_warned(monkeypatch):
     monkeypatch.setitem(QUOTAS, "output", QUOTAS["output"]._replace(entries=1))
     async with private_node() as it:
@@ -245,6 +250,7 @@ async def test_past_its_share_no_output_is_kept_and_the_client_is_warned(monkeyp
         assert len(posted(it)) == 2
 
 
+@pytest.mark.heavy
 async def test_past_the_share_of_reports_a_long_row_of_failures_still_rings(monkeypatch):
     monkeypatch.setitem(QUOTAS, "report", QUOTAS["report"]._replace(bytes=1))
     async with private_node() as it:

@@ -130,6 +130,7 @@ async def test_a_limited_token_learns_nothing_of_the_rest(monkeypatch):
         )
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("path", ["/v1/status", "/v1/warnings"])
 async def test_only_the_administrator_learns_a_destination_from_its_errors(monkeypatch, path):
     url, error = "https://hidden.test", "https://hidden.test answered 503"
@@ -150,6 +151,7 @@ async def test_the_row_of_a_failed_ping_shows_the_end_of_its_log():
         assert await rows(it, "checks", "text") == [("job", "failed", "disk full")]
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize(
     ("changes", "warning"),
     [

@@ -69,6 +69,7 @@ async def test_a_start_with_another_validator_deletes_nothing(machine, mock_cloc
     await machine.check_whole()
 
 
+@pytest.mark.heavy
 async def test_a_start_does_not_warn_of_files_that_have_expired_meanwhile(machine):
     await machine.fill()
     machine.error_ms = 25 * HOUR_MS
@@ -123,6 +124,7 @@ async def test_a_node_that_has_long_run_deletes_nothing_while_a_member_disputes_
     await machine.check_whole()
 
 
+@pytest.mark.heavy
 async def test_what_was_posted_since_the_start_stays_on_the_disk_until_a_dispute_is_over(machine, mock_clock):
     async with machine.node(ttl="5m") as node:
         await upload(node, "a", DATA["d"])
@@ -151,6 +153,7 @@ async def test_nothing_is_deleted_while_peers_refuse_the_clock(machine, mock_clo
     await machine.check_whole()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("settings", "ttl"), [({}, "10s"), ({"ttl": "10s"}, None)])
 async def test_a_file_that_has_lived_its_life_needs_no_grace(machine, mock_clock, settings, ttl):
     async with machine.node(**settings) as node:

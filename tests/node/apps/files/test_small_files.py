@@ -37,6 +37,7 @@ def count(node, state=COMPLETE):
     return node.files.view().states.get(state, 0)
 
 
+@pytest.mark.heavy
 async def test_a_batch_that_fails_is_not_announced_and_comes_again(monkeypatch, tmp_path):
     sizes, is_full = [], True
 

@@ -53,6 +53,7 @@ def test_a_playlist_opens_no_other_file(tmp_path: Path, name: str) -> None:
     assert failure(encoder(tmp_path, no_film(name, str(tmp_path / "private.mp4")))).code == "not-media"
 
 
+@pytest.mark.heavy
 def test_a_playlist_opens_no_connection(tmp_path: Path) -> None:
     """ffmpeg may open only local files, so an upload cannot reach other hosts."""
     with socket.create_server(("127.0.0.1", 0)) as listener:

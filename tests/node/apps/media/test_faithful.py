@@ -88,6 +88,7 @@ def with_long_last_frame(original, seconds):
     return bytes(data)
 
 
+@pytest.mark.heavy
 def test_the_sound_stays_in_step_when_its_format_changes(make, encode, out, tmp_path):
     """The first part's sound begins late, and the second's ends early."""
     sounds = (f"-itsoffset 0.2 {beeps(0.8)} -ac 2", f"{beeps(0.75)} -ac 6", f"{beeps(1, rate=44100)} -ac 2")

@@ -114,6 +114,7 @@ def test_both_versions_of_the_index(version: int, times: str) -> None:
             read_index(head[:length])
 
 
+@pytest.mark.heavy
 @given(st.binary(min_size=24))
 def test_a_damaged_index_raises_no_other_error(noise: bytes) -> None:
     with suppress(ValueError):

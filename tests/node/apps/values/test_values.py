@@ -41,6 +41,7 @@ class Indexed(Replica):
         self.bus.publish(*(RecordExpired(record) for record in expired if not is_hidden(record)))
 
 
+@pytest.mark.heavy
 @given(st.text(st.sampled_from("a/ %~é😀"), min_size=1, max_size=64))
 @example("x" * ID_BYTES_MAX)
 @example("é" * 127 + "/a")
@@ -68,6 +69,7 @@ STEPS = st.tuples(
 )
 
 
+@pytest.mark.heavy
 @given(st.lists(STEPS, min_size=30, max_size=60))
 def test_the_index_agrees_with_the_store(steps):
     node = Indexed(ttl_ms=30_000)

@@ -2,6 +2,8 @@
 
 import contextlib
 
+import pytest
+
 from cluster.tokens.entry import Entry, key_of
 from dayfly.running.members import Members
 from node.schema.admin import RekeyRequest
@@ -21,6 +23,7 @@ async def meet(start, *names):
         await until(lambda: sum(bool(m.value.address) for m in machines.others()) == len(names), "all enrol")
 
 
+@pytest.mark.heavy
 async def test_a_machine_that_is_off_counts_after_a_month_a_rotation_and_a_rekey(start):
     await meet(start, "b", "c")
     async with start("a", days=30) as a:

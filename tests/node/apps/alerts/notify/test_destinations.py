@@ -103,6 +103,7 @@ async def test_a_slow_resolver_gives_way_and_its_late_connection_sends_nothing(m
             assert await trio.to_thread.run_sync(late.recv, 100) == b""
 
 
+@pytest.mark.heavy
 async def test_receivers_that_hang_hold_up_no_other(receiver):
     async with trio.open_nursery() as nursery:
         for count in range(1, 43):  # more than trio's default number of threads
@@ -133,6 +134,7 @@ def test_a_bad_url_is_refused_with_the_reason(monkeypatch, url, words):
     assert "hidden" not in url_error(url)
 
 
+@pytest.mark.heavy
 async def test_apprise_sends_and_tells_the_status_and_the_pause(receiver):
     receiver.answer = (429, {"retry-after": "7"}, b"")
     refusal = await send(f"json://{receiver.host}/hidden", message("Größe @here me@here", title="NAS"))
@@ -216,6 +218,7 @@ async def test_a_send_that_hangs_is_ended(receiver, monkeypatch, scheme):
     assert "does not answer (timed out)" in (await send(f"{scheme}://{receiver.host}/hang")).reason
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("scheme", ["http", pytest.param("json", marks=pytest.mark.heavy)])
 async def test_a_request_whose_answer_is_late_may_have_arrived(receiver, monkeypatch, scheme):
     monkeypatch.setattr(destinations.over_http, "READ_TIMEOUT_S", 1.0)

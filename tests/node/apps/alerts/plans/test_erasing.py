@@ -95,6 +95,7 @@ def test_a_message_that_was_sent_and_retracted_does_not_return_with_a_late_copy(
     assert secrets(a, away) == []
 
 
+@pytest.mark.heavy
 def test_renewals_leave_no_tombstones_and_the_index_stays_level():
     a = Host()
     for _ in range(300):
