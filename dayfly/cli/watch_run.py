@@ -85,8 +85,12 @@ def run_watch(
         if isinstance(first := first_error(group), BridgeError):
             end(str(first), EXIT_REFUSED)
         raise first from None
-    if run.stopped_by == signal.SIGINT:
-        sys.exit(EXIT_INTERRUPTED)
+    exit_code = EXIT_INTERRUPTED if run.stopped_by == signal.SIGINT else 0
+    if run.is_printing:
+        # The abandoned thread holds the lock of stdout, so Python would abort when it flushes at exit.
+        os._exit(exit_code)
+    if exit_code:
+        sys.exit(exit_code)
 
 
 async def run_program(command: Sequence[str], record: ReceivedRecord) -> Failure | None:
@@ -113,6 +117,7 @@ class _WatchRun:
         self._idle_save_at_s = -math.inf
         self._save_error = ""
         self.stopped_by: int | None = None
+        self.is_printing = False
 
     async def follow(
         self,
@@ -169,7 +174,9 @@ class _WatchRun:
             text = "".join(self._line(each.record) for each in batch if each.record is not None)
             if text:
                 # In a thread, so that a signal still ends the watch while stdout blocks.
+                self.is_printing = True
                 await trio.to_thread.run_sync(partial(click.echo, text, nl=False), abandon_on_cancel=True)
+                self.is_printing = False
             for delivery in batch:
                 self._done(delivery)
 

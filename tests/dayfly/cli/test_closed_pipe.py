@@ -5,14 +5,16 @@ Only a command that streams, such as `watch`, ends with its reader.
 
 import json
 import os
+import signal
 import socket
+import subprocess
 from contextlib import contextmanager
 
 import pytest
 
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import ENVIRONMENT, dayfly
-from tests.forked import Forked
+from tests.forked import COMMAND, Forked
 from tests.processes import wait_until
 
 
@@ -87,3 +89,18 @@ def test_a_command_that_prints_nothing_needs_no_reader(node, client, tmp_path):
         for name in ("first", "second"):
             client.post(name, prefix="quiet/")
             wait_until((tmp_path / name).exists, "the command has run")
+
+
+@pytest.mark.heavy_after_first
+@pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 0)])
+def test_a_signal_ends_a_watch_whose_reader_does_not_read(node, client, number, code):
+    """As in `dayfly watch | less`. Only a new interpreter shows how Python itself ends."""
+    prefix = f"unread-{code}/"
+    client.post("more than a pipe holds " * 20_000, prefix=prefix)
+    line = [*COMMAND, "watch", "--node", node.url, "--since", "all", "--prefix", prefix]
+    buffered = ENVIRONMENT | {"PYTHONUNBUFFERED": ""}
+    with subprocess.Popen(line, env=buffered, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as watch:
+        assert watch.stdout.read(1) == b"{"
+        watch.send_signal(number)
+        assert watch.wait(30) == code
+        assert watch.stderr.read() == b""
