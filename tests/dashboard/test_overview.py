@@ -127,10 +127,12 @@ def test_a_waiting_message_without_a_name_begins_with_its_text(open_tab):
         generated = Client(node.url).schedule(HOSTILE, delay="1d").name
         message = node.ask("POST", "/home?in=2d", "water the plants").json()
         node.ask("PUT", "/v1/series/home/twelveletter?in=3d", "put out the bins")
-        rows = open_tab(node, width=1366).page.locator("#later li")
+        tab = open_tab(node, width=1366)
+        rows = tab.page.locator("#later li")
         expect(rows.locator(".name")).to_have_text([HOSTILE, "water the plants", "home/twelveletter"])
         expect(rows.locator(".about")).to_have_text([generated, f"home/{message['id']}", ""])
         expect(rows.locator(".text")).to_have_text(["", "", "put out the bins"])
+        tab.close()
 
 
 def test_nothing_is_up_without_an_answer(open_tab):
