@@ -13,6 +13,9 @@ _log = Logger("dayfly.cluster")
 # Lines a minute, so that peers that reconnect all the time cannot fill the disk.
 LINKS_LOGGED_MAX = 2 * LINKS_MAX
 
+# A machine that wakes finds all its links dead, and has new ones a moment later. That needs no warning.
+ISOLATION_GRACE_S = 5.0
+
 
 def log_gaps(effect: ReportReady, waited_s: float) -> None:
     if effect.join_silence:
@@ -34,6 +37,7 @@ class LinkLog:
     def __init__(self) -> None:
         self._logged = LogLimit(LINKS_LOGGED_MAX)
         self._unlogged = 0
+        self._isolated_since_s: float | None = None
         self._warned = False
         self._isolations = LogLimit()
         self._holds = LogLimit()
@@ -46,9 +50,16 @@ class LinkLog:
             )
 
     def isolation(self, *, isolated: bool) -> None:
-        """Warn once for each isolation, and at most once a minute. The next `peer up` marks the end."""
-        self._warned &= isolated
-        if isolated and not self._warned and self._isolations.allows(trio.current_time()):
+        """Warn once for each isolation that lasts, and at most once a minute. The next `peer up` ends it."""
+        if not isolated:
+            self._isolated_since_s = None
+            self._warned = False
+            return
+        now_s = trio.current_time()
+        if self._isolated_since_s is None:
+            self._isolated_since_s = now_s
+        has_lasted = now_s - self._isolated_since_s >= ISOLATION_GRACE_S
+        if has_lasted and not self._warned and self._isolations.allows(now_s):
             self._warned = True
             _log.warning("this node should have peers and has none, so posts stay here; run `dayfly doctor`")
 
