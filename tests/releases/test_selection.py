@@ -48,7 +48,7 @@ def test_a_command_runs_once_for_each_selected_record_through_failures(tmp_path)
     )
     with cluster("--key-file", str(key), "--private", "--tokens-file", str(tokens)) as c:
         first, second = c.add(), c.add()
-        c.code = unpack(tmp_path / "old")
+        c.code = unpack(tmp_path / "old", "0.7.0")
         old = c.add()
         for node in c.nodes:
             node.wait_ready()
@@ -95,7 +95,7 @@ def test_a_command_runs_once_for_each_selected_record_through_failures(tmp_path)
             Client(old.url, token="reader").watch(prefix=["alerts/", "secret/"]).next(30)
 
 
-def test_a_state_file_of_the_last_release_continues_with_more_prefixes(tmp_path):
+def test_a_state_file_with_one_prefix_continues_with_more_prefixes(tmp_path):
     state, out = tmp_path / "state", tmp_path / "out"
 
     def seen():
@@ -103,7 +103,7 @@ def test_a_state_file_of_the_last_release_continues_with_more_prefixes(tmp_path)
 
     with cluster() as c:
         new = c.add()
-        c.code = unpack(tmp_path / "old")
+        c.code = unpack(tmp_path / "old", "0.7.0")
         old = c.add()
         c.wait_linked()
         old.post("1", "a/1")
