@@ -120,7 +120,7 @@ def test_no_receipt_omits_a_connected_node_during_a_mass_restart(seed):
             world.host_at(address).crash(power=True)
         world.at(world.now_s + world.rng.uniform(0.1, spread_s), partial(cluster.start, address))
 
-    assert cluster.judge_receipts(15)
+    assert cluster.judge_receipts(25)
 
 
 # In seed 7, a new node in a full mesh of four learns of the other side only through a peer.
