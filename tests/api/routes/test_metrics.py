@@ -49,7 +49,6 @@ def test_the_reader_is_strict(bad: str) -> None:
         read(bad)
 
 
-@pytest.mark.heavy
 def test_a_node_counts_what_becomes_of_records() -> None:
     """The metrics count accepted, repeated and refused records.
 
@@ -121,7 +120,6 @@ def test_a_node_counts_refused_connections_to_its_peer_port() -> None:
         )
 
 
-@pytest.mark.heavy
 def test_every_metric_is_documented_and_every_panel_shows_one_that_exists() -> None:
     """docs/reference/metrics.md lists exactly the metrics that a node has.
 

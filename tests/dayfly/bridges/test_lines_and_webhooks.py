@@ -80,7 +80,6 @@ def test_lines_wait_for_a_node_that_is_full_or_away() -> None:
         assert [record["raw"] for record in node.listing()] == ["late"]
 
 
-@pytest.mark.heavy
 def test_a_webhook_is_signed_waits_skips_and_goes_on_after_a_restart(
     node: NodeProcess, tmp_path: Path
 ) -> None:

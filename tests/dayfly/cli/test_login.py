@@ -133,7 +133,6 @@ def test_a_restarting_node_is_not_asked_without_its_token():
             connection.connect()
 
 
-@pytest.mark.heavy
 def test_a_token_that_may_only_post_logs_in(tmp_path, monkeypatch):
     made = run("token", "hash", "backup", "--post", "backups/")
     (tokens := tmp_path / "tokens").write_text(made.stdout)

@@ -58,6 +58,7 @@ def test_the_checks_below_a_prefix_end_on_request_and_a_message_for_later_stays(
     assert [row.name for row in client.series(prefix="old/", waiting=True)] == ["old/later"]
 
 
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("id", ["bare", "slash/"])
 def test_a_record_with_the_id_of_a_folder_goes_alone(client, retract, id):
     send(client, file := id.rstrip("/") + "/a")

@@ -42,7 +42,7 @@ def run_and_kill(directory: Path, first: int, memory_bytes: int, rng: random.Ran
         child.kill()
 
 
-@pytest.mark.heavy
+@pytest.mark.heavy_after_first
 @pytest.mark.timeout(60 + 5 * KILLS)
 @pytest.mark.parametrize("seed", range(DIRECTORIES))
 def test_an_acknowledged_record_survives_kill_9_at_any_moment(
