@@ -82,7 +82,7 @@ def _fill_one_by_one(server: NodeProcess, numbers: range) -> None:
 
 
 DAYFLY = Server(_node, _fill_by_batch)
-NTFY = Server(ntfy_server, _fill_one_by_one)
+NTFY = Server(partial(ntfy_server, in_memory=True), _fill_one_by_one)
 
 
 def ntfy_row(

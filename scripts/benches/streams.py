@@ -114,7 +114,7 @@ def _closed_node() -> Generator[Running]:
 
 @contextmanager
 def _ntfy() -> Generator[Running]:
-    with ntfy_server() as server:
+    with ntfy_server(in_memory=True) as server:
         yield Running(server.port, server.pid)
 
 

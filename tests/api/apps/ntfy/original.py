@@ -21,11 +21,17 @@ _UNLIMITED = (
 
 @contextlib.contextmanager
 def ntfy_server(
-    *options: str, attachments: bool = False, host: str = "127.0.0.1"
+    *options: str, attachments: bool = False, host: str = "127.0.0.1", in_memory: bool = False
 ) -> Generator[NodeProcess, None, None]:
-    """Messages stay in memory, as in a node without a data directory. Rate limits are lifted."""
+    """Run the server without rate limits.
+
+    With `in_memory`, it keeps messages like a node without a data directory. Send one request at a time then:
+    a poll beside a publish finds SQLite's table locked, and gets 500.
+    """
     port = free_port()
     command = ["ntfy", "serve", "--config=server.yml", f"--listen-http={host}:{port}", *_UNLIMITED, *options]
+    if not in_memory:
+        command += ["--cache-file=cache.db", "--cache-startup-queries=pragma journal_mode = WAL;"]
     if attachments:
         command += [f"--base-url=http://127.0.0.1:{port}", "--attachment-cache-dir=files"]
     with tempfile.TemporaryDirectory(prefix="dayfly-ntfy-") as folder:
