@@ -472,6 +472,7 @@ def test_bridges_are_only_clients() -> None:
         "node.http_client.",
         "node.inputs.",
         "node.names.new_id.",
+        "node.names.prefixes.",
         "node.schema.",
         "node.settings.key_files.open_secret",
         "node.settings.values.",

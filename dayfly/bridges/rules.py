@@ -5,7 +5,6 @@ and expiry time. So if the broker sends a record back, the cluster recognizes th
 loop starts.
 """
 
-import os.path
 import re
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
@@ -16,6 +15,7 @@ from dayfly.bridges.source import NewRecord
 from node.client import ReceivedRecord
 from node.inputs.text import NotText, charset_of, decode, sniff
 from node.names.new_id import new_id
+from node.names.prefixes import common_prefix
 from validator import RAW_BYTES_MAX, TTL_S_MIN
 from validator.label import ATTRIBUTE_NAMES
 from validator.manifest import FILE_TYPE
@@ -150,7 +150,7 @@ def feed_prefix(topic_filters: Sequence[str]) -> str:
     """Return a prefix of the ids of all records that can match the filters."""
     heads = [re.split("[+#]", unshared(each))[0] for each in topic_filters]
     # `a/b/#` also matches the name `a/b`, and the ids of its values begin with `a/` only.
-    stem = os.path.commonprefix(heads).removesuffix("/")  # noqa: RUF071 - no paths
+    stem = common_prefix(heads).removesuffix("/")
     return stem[: stem.index("/") + 1] if stem.count("/") == 1 else stem
 
 

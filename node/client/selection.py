@@ -8,12 +8,12 @@ the selection is a single prefix, the client asks for a superset and filters the
 - For a name, it asks for the name's folder, because the ids of values need not begin with their name.
 """
 
-import os
 from collections.abc import Sequence
 
 from node.client.record_batches import checked_strings
 from node.client.request import BadOption
 from node.http_client.errors import NodeRefused
+from node.names.prefixes import common_prefix
 from node.schema.records import ReceivedRecord
 from validator.series import ENDED_TAG, id_under, name_in, tags_in, value_id
 
@@ -43,7 +43,7 @@ class Selection:
             raise BadOption("a name cannot be empty")
         asked = {*self.prefixes, *map(folder_of, self.names)}
         if len(asked) > ASKED_MAX >= len(self.prefixes):  # The names lie in too many folders.
-            asked = {os.path.commonprefix([*asked])}  # noqa: RUF071 - no paths
+            asked = {common_prefix(asked)}
         if "" in asked:
             self.query = [""]
         elif len(asked) == 1:

@@ -1,1 +1,1 @@
-"""New ids for records, new names for nodes, the names of a machine, and a sorted set of names."""
+"""New ids for records, new names for nodes, a machine's names, sorted sets of names, and common prefixes."""

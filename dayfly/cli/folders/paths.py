@@ -10,13 +10,13 @@ Composed and decomposed letters stay as they are, because Linux tells them apart
 """
 
 import hashlib
-import os
 import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
 from node.inputs.names import NAME_BYTES_MAX
+from node.names.prefixes import common_prefix
 from validator.size_and_time import ID_BYTES_MAX
 
 # The 260 characters that Windows allows have at most 780 bytes. The rest is room for a prefix.
@@ -72,7 +72,7 @@ def spellings(prefix: str) -> list[str]:
 
 def common_start(prefix: str) -> str:
     """Return the prefix to ask a node for, so that the answer has every id for which `is_under` holds."""
-    return os.path.commonprefix(spellings(prefix))  # noqa: RUF071 (prefixes are no paths)
+    return common_prefix(spellings(prefix))
 
 
 def is_under(id: str, prefix: str) -> bool:
