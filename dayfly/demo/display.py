@@ -81,7 +81,7 @@ class LiveTable:
             details.add_row(*map(Text, row))
         console = self._live.console
         parts: list[RenderableType] = [
-            Text(f"{self._plan.headline}   Ctrl-C stops all", style="bold"),
+            Text(f"{self._plan.headline}; Ctrl-C stops all", style="bold"),
             node_table(nodes, self.selected if self.keys else None, pids=console.width >= PIDS_COLUMNS),
             "",
             Text(f"# In another terminal, post to {nodes[0].name} and list on {nodes[-1].name}:", "dim"),

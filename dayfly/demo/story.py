@@ -148,7 +148,7 @@ class DemoSettings:
             "down_after": self.down_after or "off",
         }
         logs = f"logs are in {self.logs} until the demo ends"
-        text = f"{self.headline}   Ctrl-C stops all\n{logs}\nlinks are {self.links}\n{self.watching}".rstrip()
+        text = f"{self.headline}; Ctrl-C stops all\n{logs}\nlinks are {self.links}\n{self.watching}".rstrip()
         skipped = [
             Event(DEMO, "skipped", f"port {port} is in use, so the demo uses another port", {"port": port})
             for port in self.taken

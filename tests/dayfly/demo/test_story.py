@@ -96,4 +96,4 @@ def test_the_opening_says_how_links_are_secured(links: str) -> None:
     (opening,) = plan.opening()
     assert opening.text.endswith(f"\nlinks are {links}")
     assert opening.fields["links"] == links
-    assert len(f"{plan.headline}   Ctrl-C stops all") < 80
+    assert len(opening.text.splitlines()[0]) < 80
