@@ -7,6 +7,7 @@ from datetime import timedelta
 from difflib import get_close_matches
 from pathlib import Path
 
+from node.client.arguments import plain_text
 from node.settings.config import Config, load
 from node.settings.sources import SettingText, gather, read_setting
 from node.settings.table import SETTINGS, Setting
@@ -49,6 +50,6 @@ def _text(setting: Setting, value: object) -> str:
     if isinstance(value, os.PathLike):
         return os.fsdecode(value)
     if isinstance(value, str | int | float):
-        return str(value)
+        return str(plain_text(value))
     hints = {"join": "; write join=other.peer", "validator": "; for your own, write validators=[...]"}
     raise TypeError(f"{setting.key} must be a text, not a {type(value).__name__}{hints.get(setting.key, '')}")

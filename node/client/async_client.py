@@ -190,15 +190,23 @@ class AsyncClient:
         wait_for_node: bool = False,
     ) -> AsyncWatch:
         """Return an async iterator that waits for new records and never ends. See `Client.watch`."""
-        return AsyncWatch(
-            self._client.watch(
-                since=since, prefix=prefix, names=names, resume=resume, wait_for_node=wait_for_node
-            )
-        )
+        watch = partial(self._client.watch, since=since, resume=resume, wait_for_node=wait_for_node)
+        if names is None and not _takes_names(self._client.watch):
+            return AsyncWatch(watch(prefix="" if prefix is None else prefix))
+        return AsyncWatch(watch(prefix=prefix, names=names))
 
     def watch_values(self, prefix: str = "", *, wait_for_node: bool = False) -> AsyncValueWatch:
         """Return an async iterator of the current values, and then of changes. See `Client.watch_values`."""
         return AsyncValueWatch(self._client.watch_values(prefix, wait_for_node=wait_for_node))
+
+
+def _takes_names(watch: Callable[..., object]) -> bool:
+    """Return False for a test double of `Client.watch` that has the signature of 0.8.0."""
+    try:
+        inspect.signature(watch).bind_partial(names=None)
+    except TypeError:
+        return False
+    return True
 
 
 def _report(on_progress: OnFileProgress | None, progress: FileProgress) -> None:

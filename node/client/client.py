@@ -14,6 +14,7 @@ from typing import IO, TYPE_CHECKING, Any, Literal
 from msgspec.structs import replace
 
 from node.client import lazy
+from node.client.arguments import takes_plain_texts
 from node.client.base_client import BaseClient
 from node.client.encoding import record_path, wait_query
 from node.client.ids import LearnedPrefix
@@ -40,6 +41,7 @@ POSTED_SPAN_MS = 1500
 POSTED_MAX = 100_000
 
 
+@takes_plain_texts
 class Client(BaseClient):
     """Posts, lists and watches records over HTTP, through one or more nodes of a cluster.
 

@@ -60,7 +60,7 @@ class _Refusal(msgspec.Struct):
 _RECEIPT = msgspec.json.Decoder(Receipt)
 
 
-def checked_strings(name: str, given: Sequence[object]) -> list[str]:
+def checked_strings(name: str, given: object) -> list[str]:
     """Return a copy of the argument `name`, or raise now what would otherwise end the call halfway."""
     if isinstance(given, str | bytes | bytearray | memoryview) or not isinstance(given, Sequence):
         raise TypeError(f"{name} must be a sequence, not {type(given).__name__}; pass a list of str")

@@ -8,8 +8,10 @@ the selection is a single prefix, the client asks for a superset and filters the
 - For a name, it asks for the name's folder, because the ids of values need not begin with their name.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from enum import Enum
 
+from node.client.arguments import plain_text
 from node.client.record_batches import checked_strings
 from node.client.request import BadOption
 from node.http_client.errors import NodeRefused
@@ -95,10 +97,19 @@ def require_one_prefix(prefix: object) -> None:
         raise TypeError(f"this call takes one prefix, not a {type(prefix).__name__}; call it once for each")
 
 
-def _strings(argument: str, given: str | Sequence[str] | None) -> tuple[str, ...]:
-    """Return the distinct texts of an argument that is one text or several."""
+def _strings(argument: str, given: object) -> tuple[str, ...]:
+    """Return the distinct texts of an argument that is one text or several.
+
+    Released programs also pass bytes, and objects that stand for a text, such as a UUID, a path or a number.
+    """
     if given is None:
         return ()
     if isinstance(given, str):
-        return (given,)
-    return tuple(dict.fromkeys(checked_strings(argument, given)))
+        return (plain_text(given),)
+    if isinstance(given, bytes):
+        return (given.decode(),)
+    if isinstance(given, Iterable):
+        return tuple(dict.fromkeys(checked_strings(argument, given)))
+    if isinstance(given, Enum) and str(given) == Enum.__str__(given):
+        raise TypeError(f"{argument} must be a text, but {given} is no str; pass its value")
+    return (str(given),)

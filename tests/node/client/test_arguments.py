@@ -1,0 +1,93 @@
+"""Arguments that are no plain `str`, and test doubles of `Client.watch`."""
+
+import io
+from enum import Enum
+from pathlib import PurePosixPath
+from unittest.mock import patch
+from uuid import UUID
+
+import pytest
+
+from dayfly import AsyncClient, Client, run_node
+
+
+def member(text):
+    """Return a member of a `(str, Enum)`. `str()` and f-strings turn it into `Word.MEMBER`."""
+    return Enum("Word", {"MEMBER": text}, type=str).MEMBER
+
+
+@pytest.fixture
+def client(shared_node):
+    return Client(shared_node().url)
+
+
+@pytest.mark.parametrize(
+    ("prefix", "text"),
+    [
+        (member("shop/changed/"), "shop/changed/"),
+        (UUID(int=7), "00000000-0000-0000-0000-000000000007"),
+        (PurePosixPath("some/path"), "some/path"),
+        ("bytes/é".encode(), "bytes/é"),
+        (987654, "987654"),
+    ],
+)
+async def test_a_prefix_stands_for_its_text(client, prefix, text):
+    with client.watch(prefix=prefix) as watch:
+        client.post("other")
+        file = client.send(io.BytesIO(b"tea"), id=f"{text}1")
+        assert [each.id for each in client.files(prefix=prefix)] == [file.id]
+        assert [each.id for each in client.list(prefix=prefix)] == [file.id]
+        assert [each.id async for each in AsyncClient(client.addresses[0].node).list(prefix=prefix)] == [
+            file.id
+        ]
+        assert watch.next(30).id == file.id
+
+
+@pytest.mark.parametrize("prefix", [Enum("Word", {"MEMBER": "a/"}).MEMBER, {"a/"}, iter(["a/"])])
+def test_a_prefix_whose_text_would_select_nothing_is_refused(client, prefix):
+    with pytest.raises(TypeError, match="prefix must be"):
+        client.watch(prefix=prefix)
+
+
+def test_values_and_files_take_members_of_an_enum(client):
+    name = member("enum/lamp")
+    options = {"attributes": {member("title"): member("Lamp")}, "ttl": member("1h"), "wait": member("all")}
+    client.set(name, member("on"), **options)
+    assert client.newest(name).attributes == {"series": "lamp", "title": "Lamp", "ttl": "3600"}
+    with client.watch(names=name, since=member("1h")) as watch:
+        assert watch.next(30).raw == "on"
+    file = client.send(io.BytesIO(b"1"), name=member("enum.txt"), type=member("text/csv"), **options)
+    assert (file.id, file.name, file.type) == ("enum.txt", "enum.txt", "text/csv")
+
+
+def test_a_check_takes_members_of_an_enum(client):
+    name = member("enum/job")
+    client.expect(name, member("1h"), signal=member("TERM"))
+    assert client.newest(name).raw.startswith("enum/job failed")
+    client.expect(name, member("1h"))
+    assert client.newest(name).raw == "enum/job reports again"
+
+
+def test_addresses_tokens_and_settings_take_members_of_an_enum():
+    token = "a-token-of-some-length"
+    with run_node(write_token=member(token), ttl=member("1h")) as node:
+        for given in (token, member(token)):
+            receipt = Client(member(node.url.removeprefix("http://")), token=given).post("hello")
+            assert receipt.expires_at - receipt.time_stamp == 3_600_000
+
+
+def test_the_async_client_calls_a_double_of_watch_with_the_arguments_that_it_has():
+    prefixes = []
+
+    def without_names(self, *, since="now", prefix="", resume=None, wait_for_node=False):
+        prefixes.append(prefix)
+
+    with patch.object(Client, "watch", without_names):
+        AsyncClient("localhost").watch()
+        AsyncClient("localhost").watch(prefix="a/")
+        with pytest.raises(TypeError, match="names"):
+            AsyncClient("localhost").watch(names="a/b")
+    assert prefixes == ["", "a/"]
+    with patch.object(Client, "watch") as mock:
+        AsyncClient("localhost").watch()
+    mock.assert_called_once_with(since="now", prefix=None, names=None, resume=None, wait_for_node=False)
