@@ -175,6 +175,7 @@ async def encode_listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> Asyn
     opening = b'{"data_list":['
     after, separator, unsent = b"", b"", b""
     held, is_done = current_answer(), False
+    end_key = node.reader.last_key()
     while not is_done:
         # One client after the other, so that other tasks can run in between.
         async with lock:  # released before the piece is sent, as a slow client may take long
@@ -186,7 +187,8 @@ async def encode_listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> Asyn
                 unsent = b""
             await held.wait_or_refuse()
             continue
-        is_done, after = next_key == after, next_key
+        is_done = next_key >= end_key or next_key == after
+        after = next_key
         if opening:  # Only now, so that an unreadable disk or a lack of room gives an error status.
             yield opening
             opening = b""

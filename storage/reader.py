@@ -2,6 +2,10 @@
 
 A slice ends when `bytes_max` bytes have come from the disk, or after a few milliseconds of reading it. So a
 short result does not mean the end, as it does for the methods of `Store`. Only an empty result does.
+
+A scan that lets other tasks run between its slices must not wait for that empty result, which never comes
+beside steady posts. It notes the newest record when it begins, by sequence number or by `last_key`, and ends
+with the slice that reaches that record. So it finishes even if posts arrive faster than it reads.
 """
 
 from collections.abc import Sequence
@@ -36,6 +40,12 @@ class StoreReader:
         if self._journal and bytes_max is not None:
             return self._journal.page(after, wall_ms, count_max, bytes_max)
         return self._store.page(after, wall_ms, count_max)
+
+    def last_key(self) -> bytes:
+        """Return the greatest key, or b"" if the store is empty. The journal is not read."""
+        keys = self._store.window(b"", b"\xff")  # b"\xff" is greater than every key.
+        count = len(keys)
+        return keys.keys(count - 1, count)[0] if count else b""
 
     def candidates(
         self,

@@ -216,8 +216,9 @@ class Listing:
     async def lines(self, limit: int) -> AsyncGenerator[bytes]:
         """Yield NDJSON in pieces. An empty piece lets the server notice that the client has gone."""
         seq: int | None = self.selection.start_seq
+        end_seq = self._node.store_statistics().seq
         while seq is not None and limit > 0:
-            piece, count, next_seq = await self._lines_after(seq, limit)
+            piece, count, next_seq = await self._lines_after(seq, end_seq, limit)
             if self._held.resize(len(piece)):
                 yield piece
                 del piece
@@ -226,9 +227,10 @@ class Listing:
                 del piece
                 await self._wait_for_room()
 
-    async def _lines_after(self, seq: int, limit: int) -> tuple[bytes, int, int | None]:
+    async def _lines_after(self, seq: int, end_seq: int, limit: int) -> tuple[bytes, int, int | None]:
         """Return a piece, the number of its lines, and the `seq` to continue from (None at the end)."""
-        found, next_seq = await self.selection.piece(self._node, self._lock, seq)
+        found, last_seq, is_last = await self.selection.piece(self._node, self._lock, seq, end_seq)
+        next_seq = None if is_last else last_seq
         lines: list[bytes] = []
         size = 0
         for record_seq, record in found:

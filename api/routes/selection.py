@@ -1,11 +1,15 @@
-"""Filter the store for a listing. A scan can be long, so it runs in pieces with checkpoints between them."""
+"""Filter the store for a listing. A scan can be long, so it runs in pieces with checkpoints between them.
+
+A scan ends by the rule in `storage/reader.py`, with one exception. With `only_newest`, a value that is
+replaced during the scan is skipped, so the scan must go on to the record that is the newest by then.
+"""
 
 import re
 import unicodedata
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
-from functools import cache
-from typing import Literal
+from functools import cache, partial
+from typing import Literal, NamedTuple
 
 import trio
 
@@ -28,6 +32,14 @@ _MANY_MARKS = re.compile(r"([^\w\x00-\x7f]{32})")
 
 # Records with their sequence numbers.
 Matches = list[tuple[int, Record]]
+
+
+class Piece(NamedTuple):
+    """The result of one step of a scan. The next step, or the client's next page, continues from `seq`."""
+
+    found: Matches
+    seq: int
+    is_last: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,25 +73,30 @@ class Selection:
 
     async def records(self, node: Core, lock: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
         """Yield matches with their sequence numbers, and `(last seq examined, None)` after each piece."""
-        seq: int | None = self.start_seq
-        while seq is not None:
-            found, seq = await self.piece(node, lock, seq)
+        seq, end_seq, is_last = self.start_seq, node.store_statistics().seq, False
+        while not is_last:
+            found, seq, is_last = await self.piece(node, lock, seq, end_seq)
             # Records from the disk are copies, which must not stay in memory while the next piece waits.
             found.reverse()
             while found:
                 yield found.pop()
-            if seq is not None:
-                yield seq, None
+            yield seq, None
 
-    async def piece(self, node: Core, lock: trio.Lock, seq: int) -> tuple[Matches, int | None]:
-        """Return the matches of one piece, and the `seq` to continue from (None at the end).
+    async def piece(self, node: Core, lock: trio.Lock, seq: int, end_seq: int) -> Piece:
+        """Scan the piece that follows `seq`. `end_seq` was the store's newest when the scan began.
 
         Requests share `lock`, so that parallel scans delay other tasks no more than a single one.
         """
         async with lock:
-            return await self._scan(node, seq)
+            found, last_seq = await self._scan(node, seq)
+        if last_seq is None:
+            return Piece(found, found[-1][0] if found else seq, is_last=True)
+        if self.only_newest:
+            end_seq = node.store_statistics().seq
+        return Piece(found, last_seq, is_last=self.position.before_seq is None and last_seq >= end_seq)
 
     async def _scan(self, node: Core, seq: int) -> tuple[Matches, int | None]:
+        """Return the matches of one piece, and the last `seq` examined, or None if no record is left."""
         position, prefixes, search = self.position, self.prefixes, _folded(self.search, self.search)
         found: Matches = []
         floor_ms, backwards = position.floor_ms, position.before_seq is not None
@@ -133,9 +150,8 @@ class Selection:
             else:
                 kinds += ("tombstone",)
         prefixes = covering_names(self.prefixes) if self.only_newest else self.prefixes
-        arrived = node.arrivals(
-            seq,
-            PIECE_RECORDS,
+        read = partial(
+            node.arrivals,
             backwards=backwards,
             tombstones=self.tombstones,
             prefix=prefixes,
@@ -143,8 +159,12 @@ class Selection:
             floor_ms=self.position.floor_ms,
             bytes_max=PIECE_CHARS,
         )
+        arrived = read(seq, PIECE_RECORDS)
         if backwards:
             return arrived
+        if self.only_newest and arrived and arrived[-1][0] < end:
+            # The end of this scan moves, so the piece that has the last candidate must also reach the end.
+            arrived += read(arrived[-1][0], 1) or [(end, None)]
         while arrived and arrived[-1][0] > end:
             arrived.pop()
         if not arrived and seq < end:

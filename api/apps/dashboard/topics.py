@@ -53,10 +53,10 @@ def make_blueprint(node: Node) -> Blueprint:
         """Count the records that you may read, by topic, as the dashboard lists them."""
         allowed = current_grant().require_narrowed([""])
         rows = node.topics.rows_for(allowed, covering_names(allowed))
-        more = True
+        end_seq, more = node.store_statistics().seq, True
         while more:
             async with lock:
-                more = rows.read_piece(PIECE_RECORDS)
+                more = rows.read_piece(PIECE_RECORDS) < end_seq
                 slices = TimeSlices()
                 for _ in rows.settle():
                     await slices.checkpoint()

@@ -208,8 +208,10 @@ async def _send_test(node: Node, rule: Rule) -> bytes:
 async def _echo_of(node: Node, rule: Rule, word: str, seq: int) -> str:
     """Return the id of a record after `seq` that has `word` and that the rule takes; "" after `LOOP_S`."""
     end_s = trio.current_time() + LOOP_S
+    is_last, end_seq = False, seq
     while True:
-        is_last = trio.current_time() >= end_s
+        if not is_last:
+            is_last, end_seq = trio.current_time() >= end_s, node.store_statistics().seq
         arrived = node.arrivals(seq, _PAGE, bytes_max=READ_BYTES)
         for _, record in arrived:
             if record is None or word not in record.raw:
@@ -219,7 +221,7 @@ async def _echo_of(node: Node, rule: Rule, word: str, seq: int) -> str:
                 return record.id
         if arrived:
             seq = arrived[-1][0]
-        if arrived and seq < node.store_statistics().seq:
+        if arrived and seq < end_seq:
             await trio.lowlevel.checkpoint()
         elif is_last:
             return ""

@@ -130,7 +130,7 @@ class TopicFeeds:
         headers = {"content-type": _TYPES[form], "cache-control": "no-store", "x-accel-buffering": "no"}
         headers["x-content-type-options"] = "nosniff"  # or a page of another site could run it as a script
         if wanted.polls:
-            answer = _poll_response(wanted, headers)
+            answer = _poll_response(self._node, wanted, headers)
             if isinstance(answer, Reply) and is_incomplete(self._node):
                 return answer.response()  # The fast path leaves a Response to Quart, which adds the warning.
             return answer
@@ -161,7 +161,8 @@ class TopicFeeds:
             await socket.accept()
             with holding_answer(Exchange.of(socket.scope).state.outgoing, socket.address) as held:
                 held.has_begun = True
-                async with aclosing(until_damage(self._node, _stored(wanted), damaged_before)) as pieces:
+                stored = _stored(self._node, wanted)
+                async with aclosing(until_damage(self._node, stored, damaged_before)) as pieces:
                     async for frames in pieces:
                         await socket.send(frames)
                         del frames  # They are no longer counted if the next ones wait for room.
@@ -229,25 +230,25 @@ class TopicFeeds:
                 del data  # a retracted text must not stay in memory
 
 
-def _poll_response(wanted: WantedMessages, headers: dict[str, str]) -> Reply | Response:
+def _poll_response(node: Node, wanted: WantedMessages, headers: dict[str, str]) -> Reply | Response:
     """Most polls have one chunk. Sent whole, it takes one write instead of two, and no task switch."""
     first = wanted.feed.next_chunk()
     second = None if first is None else wanted.feed.next_chunk()
     taken = b"".join([chunk.data for chunk in (first, second) if chunk is not None])
     if second is None and wanted.scheduled is None:
         return Reply(200, headers, taken)
-    return ListResponse(headers, _stored(wanted, taken))
+    return ListResponse(headers, _stored(node, wanted, taken))
 
 
-async def _stored(wanted: WantedMessages, taken: bytes = b"") -> AsyncGenerator[bytes]:
+async def _stored(node: Node, wanted: WantedMessages, taken: bytes = b"") -> AsyncGenerator[bytes]:
     """Yield `taken`, which was read from the feed already, and then the rest."""
-    held = current_answer()
+    held, end_seq = current_answer(), node.store_statistics().seq
     if not held.resize(len(taken)):
         raise no_room()
     if taken:
         yield taken
     del taken  # a retracted text must not stay in memory
-    while True:
+    while wanted.feed.passed_seq < end_seq:
         chunk = wanted.feed.next_chunk(held.size_max)
         if chunk is not None:
             held.resize(len(chunk.data))

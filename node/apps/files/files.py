@@ -384,13 +384,15 @@ class Files:
             self.get(id)
         # Files and hidden records always stay in memory.
         candidates = partial(StoreReader(self._store).candidates, disk_prefixes=())
-        seq = 0
+        seq, end_seq = 0, self._store.statistics().seq
         while self._store.statistics().extended and (arrived := candidates(seq, self._wall_ms(), 500)):
             for _, record in arrived:
                 if type(record) is not Record and _matters(record):
                     with self.guard.catching("files"):  # One record must not keep all files from loading.
                         self._learn(record.id)
             seq = arrived[-1][0]
+            if seq >= end_seq:  # The listener takes the later arrivals.
+                break
             await trio.lowlevel.checkpoint()
 
     async def _expire(self) -> None:

@@ -88,8 +88,8 @@ class TopicRows:
             self._first = min(topic.rows.first() for topic in self.topics.values())
         return int.from_bytes(self._first[:_TIME_BYTES]) + self._node.config.ttl_ms
 
-    def read_piece(self, count_max: int) -> bool:
-        """Take in the next arrivals, and return whether more may be left. Call `settle` after it."""
+    def read_piece(self, count_max: int) -> int:
+        """Take in the next arrivals, and return the sequence number reached. Call `settle` after it."""
         node = self._node
         arrived = node.arrivals(self._seq, count_max, prefix=self._under, bytes_max=READ_BYTES)
         by_prefix: dict[str, list[bytes]] = {}
@@ -104,9 +104,8 @@ class TopicRows:
                 rows.append(_row(record))
         for prefix, rows in by_prefix.items():
             self._add(prefix, rows)
-        newest_seq = node.store_statistics().seq
-        self._seq = arrived[-1][0] if arrived else newest_seq
-        return self._seq < newest_seq
+        self._seq = arrived[-1][0] if arrived else node.store_statistics().seq
+        return self._seq
 
     def settle(self) -> Iterator[None]:
         """Make the current value the only row of each series. Yield after each, as it may read the disk."""
