@@ -1,6 +1,6 @@
 """List what programs can rely on in a checkout, one fact a line, so that an addition changes no line.
 
-python -m tests.releases.surface CHECKOUT > tests/releases/surfaces/RELEASE.txt
+At a release, `python -m tests.releases.surface CHECKOUT` adds the new lines to surface.txt.
 """
 
 import subprocess
@@ -11,6 +11,8 @@ from pathlib import Path
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.processes import cluster, free_port, wait_until
+
+LISTING = Path(__file__).with_name("surface.txt")
 
 # The values of these labels describe one node or one run.
 VARYING_LABELS = {"version", "name", "cluster", "peer", "le"}
@@ -104,4 +106,5 @@ def of_metrics(text):
 
 
 if __name__ == "__main__":
-    print(*sorted(surface(Path(sys.argv[1]).resolve())), sep="\n")
+    promised = {*LISTING.read_text().splitlines(), *surface(Path(sys.argv[1]).resolve())}
+    LISTING.write_text("".join(f"{line}\n" for line in sorted(promised)))

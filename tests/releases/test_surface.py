@@ -1,21 +1,20 @@
-"""Nothing public of a release is gone. To pass, bring it back: the listings are never edited."""
+"""Nothing public of a release is gone. To pass, bring it back: no line ever leaves the listing."""
 
 from pathlib import Path
 
 import pytest
 
 from tests.processes import ROOT
-from tests.releases.surface import surface
+from tests.releases.surface import LISTING, surface
 
 KINDS = {"name", "argument", "command", "flag", "setting", "route", "field", "code", "metric"}
 
 
 @pytest.mark.heavy
 def test_nothing_public_of_a_release_is_gone():
-    listings = {path.stem: path.read_text().splitlines() for path in Path(__file__).parent.glob("surfaces/*")}
-    assert {line.split()[0] for lines in listings.values() for line in lines} == KINDS
-    today = surface(ROOT)
-    gone = [f"{name}: {line}" for name, lines in listings.items() for line in lines if line not in today]
+    promised = set(LISTING.read_text().splitlines())
+    assert {line.split()[0] for line in promised} == KINDS
+    gone = sorted(promised - surface(ROOT))
     assert not gone, "programs can rely on these, and they are gone:\n" + "\n".join(gone)
 
 
