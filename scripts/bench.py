@@ -33,6 +33,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 
 from scripts.benches.cli import alerts, clients, cluster, day, files, links, node
+from scripts.benches.cli.namespaces import EXIT_NOT_PERMITTED
+from tests.releases.wheels import NoHistory
 
 
 @click.group(
@@ -47,4 +49,8 @@ def bench() -> None:
 
 
 if __name__ == "__main__":
-    bench(prog_name="bench.py")
+    try:
+        bench(prog_name="bench.py")
+    except NoHistory as reason:
+        click.echo(f"bench: {reason}", err=True)
+        sys.exit(EXIT_NOT_PERMITTED)

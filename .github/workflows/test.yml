@@ -46,6 +46,8 @@ jobs:
       options: --privileged --init # The tests make network namespaces and mount small disks.
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # Heavy tests build earlier releases from their commits.
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --system --add safe.directory '*'
       - run: .ci/run ${{ matrix.arguments }}

@@ -159,7 +159,7 @@ def bench_cluster(
 
 @contextlib.contextmanager
 def release_cluster(release: str, *options: str) -> Generator[Cluster, None, None]:
-    """A cluster that runs a wheel of tests/releases/code, or this checkout if `release` is empty."""
+    """A cluster that runs an earlier release, or this checkout if `release` is empty."""
     with tempfile.TemporaryDirectory() as folder, (cluster if release else bench_cluster)(*options) as made:
         if release:
             made.code = unpack(Path(folder), release)

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import click
 
 from node.inputs.duration import duration_s
-from tests.releases.wheels import HERE as RELEASES
+from tests.releases.wheels import COMMITS
 
 
 def in_seconds(context: click.Context, parameter: click.Parameter, text: str) -> float:
@@ -59,10 +59,9 @@ def journaled(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def beside_release(command: Callable[..., None]) -> Callable[..., None]:
-    wheels = click.Choice(sorted(wheel.stem for wheel in RELEASES.glob("code/*.whl")))
     return click.option(
         "--release",
-        type=wheels,
+        type=click.Choice(list(COMMITS)),
         callback=lambda _context, _parameter, name: name or "",
-        help="Compare with this wheel of tests/releases/code.",
+        help="Compare with this release, which is built from the git history.",
     )(command)

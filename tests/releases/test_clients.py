@@ -9,11 +9,11 @@ import pytest
 from node.client import Client, NodeRefused
 from tests.api.nodes import lone_node
 from tests.processes import cluster, free_port
-from tests.releases.wheels import HERE, unpack
+from tests.releases.wheels import COMMITS, unpack
 
 pytestmark = [
     pytest.mark.heavy,
-    pytest.mark.parametrize("release", [*sorted(wheel.stem for wheel in HERE.glob("code/*.whl")), None]),
+    pytest.mark.parametrize("release", COMMITS),
 ]
 
 OLD_PROGRAM = """

@@ -108,6 +108,7 @@ def test_a_parameter_or_header_beside_a_body(post, route):
         assert stored == attributes | ({"type": FILE_TYPE} if route == "/v1/files" else {})
 
 
+@pytest.mark.heavy
 def test_a_parameter_that_only_records_have(post):
     assert post("id", "/v1/records/path?id=query", method="PUT")["id"] == "path"
     assert "attributes" not in post("title", "/v1/records?title=a", **SIGNED)
@@ -115,6 +116,7 @@ def test_a_parameter_that_only_records_have(post):
         assert post(name, f"/v1/records?{name}={value}")["raw"] == "x"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("kind", [JSON, NDJSON])
 def test_a_parameter_or_header_beside_json(post, kind):
     for name in ("id", "title", "type"):
@@ -129,6 +131,7 @@ def form(*parts):
     return {"body": body + b"--B--\r\n", "content_type": "multipart/form-data; boundary=B"}
 
 
+@pytest.mark.heavy
 def test_a_field_of_a_form(post):
     file = b'name="file"; filename="a"', b"x"
     for name, value in (("ttl", b"0"), ("encode", b"base64"), ("title", b"a\nb"), ("tags", b"\x81\0")):
@@ -139,10 +142,12 @@ def test_a_field_of_a_form(post):
     assert late["attributes"] == {"type": FILE_TYPE}
 
 
+@pytest.mark.heavy
 def test_a_version_of_a_file_in_a_series(post):
     assert post("version", "/v1/files?version=1", dayfly_series="s")["attributes"]["series"] == "s"
 
 
+@pytest.mark.heavy
 def test_routes_without_a_receipt_warn_in_a_header(old, new):
     original = json.dumps({"id": "a", "ID": "b", "raw": "x", "signature": sign("x")})
     for node in (old, new):
@@ -153,6 +158,7 @@ def test_routes_without_a_receipt_warn_in_a_header(old, new):
     assert "`ID` was ignored" in posted.headers["warning"]
 
 
+@pytest.mark.heavy
 def test_what_1ab1b01_refused_is_still_refused(old, new):
     for node in (old, new):
         for path, body, headers in (
@@ -178,6 +184,7 @@ def test_a_ttl_header_that_can_be_used_is_used(new):
     assert (receipt["expires_at"] - receipt["time_stamp"], "warning" in receipt) == (60_000, False)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("path", "headers", "fields", "ignored"),
     [

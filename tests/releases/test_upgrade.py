@@ -165,7 +165,7 @@ def test_labels_wait_until_the_last_old_node_is_upgraded(tmp_path: Path) -> None
 
 
 def test_a_release_does_not_contain_the_one_before() -> None:
-    """The source archive leaves this folder out. Otherwise each archive would be larger than the last."""
+    """A wheel in the repository would make each source archive larger than the last."""
     files = [file.relative_path for file in SdistBuilder(str(ROOT)).recurse_included_files()]
-    assert "tests/processes.py" in files
-    assert [file for file in files if file.startswith("tests/releases/")] == []
+    assert "tests/releases/wheels.py" in files
+    assert [file for file in files if file.endswith(".whl")] == []

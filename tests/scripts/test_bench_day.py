@@ -9,6 +9,7 @@ from scripts.benches.day.nodes import LISTINGS, read_listing
 from scripts.benches.day.records import SHAPES, fill
 from tests.api.nodes import lone_node
 from tests.foreign import need
+from tests.releases.wheels import require_history
 from tests.scripts.benchmarks import bench, medians
 
 RELEASE = "59659068"
@@ -46,6 +47,7 @@ def test_memory_counts_a_further_text_where_each_server_keeps_it():
 
 @pytest.mark.heavy
 def test_cpu_and_restart_are_compared_with_a_release():
+    require_history(RELEASE)
     parts = ("--only=cpu", "--only=restart", "--shape=150B")
     cases = medians(bench("day", *parts, "--records=300", "--release", RELEASE, "--json"))
     for what in ("post", "batch", *LISTINGS):

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.foreign import need
+from tests.releases.wheels import require_history
 from tests.scripts.benchmarks import bench, medians
 
 pytestmark = pytest.mark.heavy
@@ -10,6 +11,7 @@ pytestmark = pytest.mark.heavy
 
 def test_streams_are_compared_with_a_release_and_other_servers():
     need("ntfy", "nats-server")
+    require_history("59659068")
     cases = medians(
         bench("streams", "--streams=5", "--records=1", "--release=59659068", "--others", "--json")
     )

@@ -26,13 +26,14 @@ MACHINE = {
 
 @pytest.fixture
 def run(tmp_path):
-    for folder in (".venv/bin", "scripts", ".ci"):
+    for folder in (".venv/bin", "scripts", ".ci", "tests/releases"):
         (tmp_path / folder).mkdir(parents=True)
     for script in ("scripts/test", "scripts/environment.sh", ".ci/run"):
         shutil.copy(ROOT / script, tmp_path / script)
     (tmp_path / ".venv/bin/python").write_text(PYTHON)
     (tmp_path / ".venv/bin/python").chmod(0o755)
     (tmp_path / ".ci/install").symlink_to(tmp_path / ".venv/bin/python")
+    (tmp_path / "tests/releases/commits.txt").touch()
 
     for name, text in MACHINE.items():
         (tmp_path / ".venv/bin" / name).write_text(f"#!/bin/sh\n{text}\n")
@@ -67,6 +68,13 @@ def test_ci_ends_with_the_time_of_each_step(run, fails, status):
     *steps, total = done.stdout.partition("== the time of each step\n")[2].splitlines()
     assert {"install", "JavaScript", "most tests", "simulators"} < {line.split(" s  ")[1] for line in steps}
     assert "in all" in total
+
+
+def test_ci_without_the_history_fails_before_it_installs_anything(run, tmp_path):
+    shutil.copy(ROOT / "tests/releases/commits.txt", tmp_path / "tests/releases")
+    done = run(script=".ci/run")
+    assert (done.returncode, done.stdout) == (1, "")
+    assert "git fetch --unshallow" in done.stderr
 
 
 @pytest.mark.heavy

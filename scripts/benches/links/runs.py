@@ -20,7 +20,9 @@ def tables(
     names: Sequence[str], systems: Sequence[str], *, rounds: int, jobs: int, keep: Path | None
 ) -> Generator[tuple[str, list[Case]], None, None]:
     """Start all runs. Yield a title for each scenario, and cases that wait for its results."""
-    release = unpack(shared_folder() / "release")
+    release = shared_folder() / "release"
+    if any("release" in system for system in systems):
+        unpack(release)
     codes = {
         "dayfly": [ROOT, ROOT],
         "release": [release, release],

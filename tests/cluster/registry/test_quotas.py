@@ -24,6 +24,7 @@ def old(tmp_path):
     return names
 
 
+@pytest.mark.heavy
 def test_the_shares_add_up_to_what_the_earlier_release_merges(old):
     assert old["TOMBSTONES_MAX"] == quotas.TOMBSTONES_MAX
     assert sum(quota.entries for quota in QUOTAS.values()) + quotas.TOMBSTONES_MAX <= old["MERGED_MAX"]
@@ -57,6 +58,7 @@ def test_tombstones_of_one_kind_push_out_no_others(kind):
         assert not held.merge(Entry(tombstone.key, 1, b"{}"), bounded=True)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(25))
 def test_tables_of_both_releases_come_to_rest_with_equal_hashes(seed, old, monkeypatch):
     old["TOMBSTONES_MAX"] = 4
