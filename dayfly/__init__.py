@@ -7,8 +7,10 @@
     for record in client.watch(prefix="alerts/"):
         print(record.id, record.raw)
 
-`AsyncClient` has the same methods as async functions. `run_node` runs a node inside your program. Use only
-the names in `__all__`. The modules in this package are not public: they can change with every version.
+`AsyncClient` has the same methods as async functions. `run_node` runs a node inside your program.
+
+The names in `__all__` are public. The imports from modules that earlier releases have shown keep working too;
+`tests/releases` in the source lists them. Every other name is private, and can change with any release.
 """
 
 from typing import TYPE_CHECKING
