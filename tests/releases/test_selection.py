@@ -37,6 +37,18 @@ def test_an_earlier_node_serves_several_prefixes_and_a_name(release, tmp_path):
             assert [line["id"] for line in done.lines] == ["b/1", "a/2", "b/2"]
 
 
+def test_pages_of_an_earlier_node_name_only_the_selected_retractions(tmp_path):
+    with cluster() as c:
+        c.code = unpack(tmp_path, "0.7.0")
+        client = Client(c.add(multicast=False).wait_ready().url)
+        client.post_many(["x", "x"], ids=["a/1", "c/1"])
+        (before,) = client.pages()
+        client.retract("a/1")
+        client.retract("c/1")
+        pages = client.pages(since=before.next, prefix=["a/", "b/"])
+        assert [id for page in pages for id in page.retracted] == ["a/1"]
+
+
 def test_a_command_runs_once_for_each_selected_record_through_failures(tmp_path):
     key, tokens, log = tmp_path / "key", tmp_path / "tokens", tmp_path / "log"
     for file in (key, tokens, log):

@@ -18,6 +18,7 @@ from dayfly.cli.folders.inbox_rules import Version, numbered
 from dayfly.cli.folders.inbox_state import InboxState
 from dayfly.cli.folders.saving import BadPath, path_parts, save_under
 from node.client import Client
+from node.client.download import part_path
 from tests.mounts import mounted
 from tests.processes import cluster
 
@@ -140,6 +141,15 @@ def save_group(folder, names, resumed=()):
 def test_a_group_is_synced_together_before_any_file_has_its_name(start, steps, names, resumed, before, after):
     save_group(start(), names, resumed)
     assert steps == [*before, *["rename"] * len(names), *after]
+
+
+def test_a_file_that_resumes_a_partial_download_gets_a_sync_of_its_own(start, steps):
+    """The group's sync could miss an error in writing the earlier bytes."""
+    folder = start()
+    (earlier,) = folder.begin([version(GROUP[0], b"1")])
+    part_path(folder.root / earlier.begun.stage, earlier.begun.sha256).write_bytes(b"1")
+    save_group(folder, GROUP)
+    assert steps == ["syncfs", "file", *["rename"] * len(GROUP), "folder"]
 
 
 def test_after_a_failed_sync_of_the_group_only_files_that_are_synced_get_their_names(
