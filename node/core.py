@@ -64,8 +64,11 @@ __all__ = ["READ_BYTES", "Core", "StoreUnreadable", "data_dir_of"]
 
 _Application = TypeVar("_Application", bound=Application)
 
-# Expired records deleted between two checkpoints: about 2 ms of work.
+# Expired records in one slice: about 2 ms of work, or 10 ms if they are read from the disk.
 SWEEP_RECORDS = 250
+
+# A request needs several passes of the event loop. Without a pause, it would wait for a slice in each.
+SWEEP_PAUSE_S = 0.003
 
 # Bounds the delay when the wall clock jumps forward.
 SWEEP_S_MAX = 5.0
@@ -270,30 +273,51 @@ class Core(StoreReplica):
 
     async def _sweep(self) -> None:
         while True:
-            if self._durability is not None and self.clock_watch.is_in_doubt():
-                self._durability.doubt_clock()
-            self._notify(lambda application: application.on_sweep())
-            now = self.clock_watch.check()
-            expired = self.reader.expire(now.wall_ms, SWEEP_RECORDS)
-            self.bus.publish(*(RecordExpired(record) for record in expired if not is_hidden(record)))
-            self.expired_total += len(expired)
-            if self._repairs is not None:
-                self._repairs.step(now)
-            if self._saved_unsent is not None:
-                self._saved_unsent.on_sweep(now.wall_ms)
-            has_evicted = False
-            if self._journal is not None:
-                has_evicted = self._journal.evict() > 0
-                if successors := self._journal.take_successors(now.wall_ms):
-                    self.clock_watch.restore(successors)
-            self._check_caught_up()  # or a later burst could be taken for a part of the catch-up
+            has_more = self._sweep_slice()
+            while has_more:
+                has_more = await self._sweep_after_pause()
             end_ms = self._store.statistics().next_end_ms
-            is_behind = end_ms is not None and end_ms <= now.wall_ms
-            if has_evicted or is_behind or len(expired) == SWEEP_RECORDS:
-                await trio.lowlevel.checkpoint()
-                continue
             wait_s = SWEEP_S_MAX if end_ms is None else (end_ms - self.wall_ms()) / 1000
             await trio.sleep(min(max(wait_s, SWEEP_S_MIN), SWEEP_S_MAX))
+
+    async def _sweep_after_pause(self) -> bool:
+        """Let other tasks run, then sweep at least one slice. Return whether more is due.
+
+        To keep up with any number of writers, it removes twice as many records as arrived in the pause. Large
+        records or a slow disk could make that a long stall, so it stops after twice the time of the pause.
+        """
+        seq, paused_s = self._store.statistics().seq, trio.current_time()
+        await trio.sleep(SWEEP_PAUSE_S)
+        resumed_s = trio.current_time()
+        goal = self.expired_total + 2 * (self._store.statistics().seq - seq)
+        deadline_s = resumed_s + 2 * (resumed_s - paused_s)
+        while self._sweep_slice():
+            if self.expired_total >= goal or trio.current_time() >= deadline_s:
+                return True
+        return False
+
+    def _sweep_slice(self) -> bool:
+        """Remove some expired records, and evict some saved ones. Return whether more is due."""
+        if self._durability is not None and self.clock_watch.is_in_doubt():
+            self._durability.doubt_clock()
+        self._notify(lambda application: application.on_sweep())
+        now = self.clock_watch.check()
+        expired = self.reader.expire(now.wall_ms, SWEEP_RECORDS)
+        self.bus.publish(*(RecordExpired(record) for record in expired if not is_hidden(record)))
+        self.expired_total += len(expired)
+        if self._repairs is not None:
+            self._repairs.step(now)
+        if self._saved_unsent is not None:
+            self._saved_unsent.on_sweep(now.wall_ms)
+        has_evicted = False
+        if self._journal is not None:
+            has_evicted = self._journal.evict() > 0
+            if successors := self._journal.take_successors(now.wall_ms):
+                self.clock_watch.restore(successors)
+        self._check_caught_up()  # or a later burst could be taken for a part of the catch-up
+        end_ms = self._store.statistics().next_end_ms
+        is_behind = end_ms is not None and end_ms <= now.wall_ms
+        return has_evicted or is_behind or len(expired) == SWEEP_RECORDS
 
     def rekey(self) -> None:
         """Reload the cluster keys, and close links whose key was removed.

@@ -14,7 +14,7 @@ from cluster.protocol.replica import Replica
 from eventbus import Event, RecordExpired
 from node.admission import PostResult
 from node.application import Application
-from node.core import SWEEP_RECORDS, SWEEP_S_MAX
+from node.core import SWEEP_PAUSE_S, SWEEP_RECORDS, SWEEP_S_MAX
 from node.names.new_name import new_name
 from node.node import Node
 from node.settings.config import load
@@ -280,11 +280,32 @@ async def test_records_that_end_within_a_second_share_a_sweep(
     post(node, 3 * SWEEP_RECORDS)
     clock.wall_ms += HOUR_MS - 2000
     clock.goes = True
-    swept_s = set()
-    node.bus.listen(lambda _: swept_s.add(round(trio.current_time(), 2)))
+    swept_s = []
+    node.bus.listen(lambda _: swept_s.append(trio.current_time()))
     async with running(node):
         await trio.sleep(4)
-        assert (len(node), swept_s) == (0, {2, 3})
+        assert len(node) == 0
+        assert swept_s == pytest.approx([2, 3, 3 + SWEEP_PAUSE_S, 3 + 2 * SWEEP_PAUSE_S], abs=0.002)
+
+
+@pytest.mark.parametrize(
+    ("posts", "slice_s", "slices"),
+    [(0, 0, 1), (10, 0, 1), (2 * SWEEP_RECORDS, 0, 4), (2 * SWEEP_RECORDS, 0.1, 1)],
+    ids=["no posts", "few posts", "batches", "batches and a slow disk"],
+)
+async def test_a_large_sweep_pauses_for_requests_and_then_outruns_their_posts(
+    node: Node, clock: Clock, autojump_clock: trio.testing.MockClock, posts: int, slice_s: float, slices: int
+) -> None:
+    post(node, 6 * SWEEP_RECORDS)
+    clock.wall_ms += 2 * HOUR_MS
+    async with running(node):
+        await trio.testing.wait_all_tasks_blocked()
+        assert node.expired_total == SWEEP_RECORDS
+        for _ in range(posts):
+            node.submit(None, "new", None)
+        node.bus.listen(lambda _: autojump_clock.jump(slice_s))
+        await trio.sleep(1.5 * SWEEP_PAUSE_S)
+        assert node.expired_total == (1 + slices) * SWEEP_RECORDS
 
 
 async def test_a_clock_set_forward_is_noticed(
