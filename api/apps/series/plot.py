@@ -4,26 +4,35 @@ from typing import Final
 
 import msgspec
 import trio
-from quart import Blueprint, Response
+from quart import Blueprint, Response, request
 
 from api.access.grant import Need, current_grant, needs
 from api.apps.series.values import FRESH, check_name
+from api.errors import Problem
+from api.http.params import Query, parse_limit
 from api.http.reply import json_response
-from api.openapi.declare import JSON, ResponseDoc, operation
+from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
 from api.routes.records import ID
 from node.apps.values.number import number_in
 from node.node import Node
 
-POINTS_MAX: Final = 120
+POINTS_DEFAULT: Final = 120
+POINTS_MAX: Final = 1000
 VALUES_MAX: Final = 100_000  # more than a day of one value a second
 
 
-class PointView(msgspec.Struct, frozen=True, order=True):
-    """The lowest and the highest value in a span of time. `time_stamp` is that of the span's last value."""
+class PointView(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
+    """The lowest and the highest value in a span of time. `time_stamp` is that of the span's last value.
+
+    With the parameter `points`, `first_at`, `low_at` and `high_at` are the time stamps of its first, lowest
+    and highest value. Of equal values, the earliest counts."""
 
     time_stamp: int
     low: float
     high: float
+    first_at: int = 0
+    low_at: int = 0
+    high_at: int = 0
 
 
 class PlotView(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -35,6 +44,12 @@ class PlotView(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 _NAME = ID._replace(name="name", text="Name of the series, percent-encoded.")
+_POINTS = Parameter(
+    "points",
+    "query",
+    f"Maximum number of points, by default {POINTS_DEFAULT}. With it, points have the times of their values.",
+    {"type": "integer", "minimum": 1, "maximum": POINTS_MAX},
+)
 
 
 def make_blueprint(node: Node) -> Blueprint:
@@ -46,22 +61,34 @@ def make_blueprint(node: Node) -> Blueprint:
     @operation(
         ResponseDoc(200, "The points; none if the name has no numbers.", {JSON: PlotView}),
         problems=("bad-id",),
-        parameters=(_NAME,),
+        parameters=(_NAME, _POINTS),
     )
     async def get_plot(name: str) -> Response:
-        """Get the numbers of a series as at most 120 points, as the dashboard plots them.
+        """Get the numbers of a series as a few points, as the dashboard plots them.
 
         It reads the newest 100,000 values."""
         check_name(name)
         current_grant().require_read(name)
+        asked = Query(request.query_string).get("points")
+        points_max = _parse_points(asked)
         async with lock:
-            return json_response(await _plot(node, name), FRESH)
+            plot = await _plot(node, name, points_max)
+        if asked is None:
+            plot = PlotView([PointView(p.time_stamp, p.low, p.high) for p in plot.points], plot.unit)
+        return json_response(plot, FRESH)
 
     return routes
 
 
-async def _plot(node: Node, name: str) -> PlotView:
-    spans = Spans()
+def _parse_points(text: str | None) -> int:
+    try:
+        return parse_limit(text, POINTS_DEFAULT, POINTS_MAX)
+    except Problem:
+        raise Problem("bad-request", f"points={text!r:.40} is not a number from 1 to {POINTS_MAX}") from None
+
+
+async def _plot(node: Node, name: str, points_max: int) -> PlotView:
+    spans = Spans(points_max)
     unit: str | None = None
     for piece in node.series.history_slices(name, count_max=VALUES_MAX):
         for record in piece:
@@ -72,7 +99,7 @@ async def _plot(node: Node, name: str) -> PlotView:
             if unit is None:
                 unit = its_unit
             if its_unit == unit:
-                spans.add(PointView(record.time_stamp, value, value))
+                spans.add(record.time_stamp, value)
         await trio.lowlevel.checkpoint()
     return PlotView(spans.points(), unit or "")
 
@@ -80,13 +107,14 @@ async def _plot(node: Node, name: str) -> PlotView:
 class Spans:
     """Keeps the extremes of equal spans of time, which a sample would miss. Too many spans are merged."""
 
-    def __init__(self) -> None:
+    def __init__(self, points_max: int) -> None:
+        self._points_max = points_max
         self._span_ms = 1
         self._points: dict[int, PointView] = {}
 
-    def add(self, point: PointView) -> None:
-        self._merge(point)
-        while len(self._points) > POINTS_MAX:
+    def add(self, time_ms: int, value: float) -> None:
+        self._merge(PointView(time_ms, value, value, time_ms, time_ms, time_ms))
+        while len(self._points) > self._points_max:
             points, self._points = self._points, {}
             self._span_ms *= 2
             for each in points.values():
@@ -98,6 +126,13 @@ class Spans:
     def _merge(self, point: PointView) -> None:
         key = point.time_stamp // self._span_ms
         old = self._points.get(key, point)
+        lowest = old if (old.low, old.low_at) < (point.low, point.low_at) else point
+        highest = old if (-old.high, old.high_at) < (-point.high, point.high_at) else point
         self._points[key] = PointView(
-            max(old.time_stamp, point.time_stamp), min(old.low, point.low), max(old.high, point.high)
+            time_stamp=max(old.time_stamp, point.time_stamp),
+            low=lowest.low,
+            high=highest.high,
+            first_at=min(old.first_at, point.first_at),
+            low_at=lowest.low_at,
+            high_at=highest.high_at,
         )

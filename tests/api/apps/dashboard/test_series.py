@@ -2,7 +2,7 @@
 
 import pytest
 
-from api.apps.series.plot import POINTS_MAX, PointView, Spans
+from api.apps.series.plot import POINTS_DEFAULT, Spans
 from node.apps.values.number import number_in
 from tests.api.apps.dashboard.sample_values import NUMBERS, TEXTS, values
 from tests.api.nodes import lone_node
@@ -33,7 +33,7 @@ def test_a_plot_keeps_the_peaks_and_skips_what_is_no_number(node):
     junk = ["nan", "inf", "1e999", "0x10", "1_000", "9" * 400, "21 C", "\u0663\u0663"]
     values(node, "plot", "t", ["-7.5\n", *junk, *["5"] * 1100, "1e1"])
     points = node.get("/v1/plots/plot/t")["points"]
-    assert len(points) <= POINTS_MAX
+    assert len(points) <= POINTS_DEFAULT
     assert (min(p["low"] for p in points), max(p["high"] for p in points)) == (-7.5, 10)
     assert node.get("/v1/plots/plot/none") == {"points": []}
     assert node.get("/v1/plots/" + "x" * 300)["code"] == "too-large"
@@ -73,15 +73,33 @@ def test_marking_as_read_adds_nothing_to_a_topic(node):
 
 
 def test_a_day_of_values_becomes_few_points_in_order():
-    spans = Spans()
+    spans = Spans(POINTS_DEFAULT)
     for n in reversed(range(10_000)):
         value = 99.0 if n == 4321 else 1.0
-        spans.add(PointView(n * 8640, value, value))
+        spans.add(n * 8640, value)
     points = spans.points()
-    assert POINTS_MAX // 2 <= len(points) <= POINTS_MAX
+    assert POINTS_DEFAULT // 2 <= len(points) <= POINTS_DEFAULT
     assert points[-1].time_stamp == 9999 * 8640
-    (peak,) = (point.time_stamp for point in points if point.high == 99)
-    assert 0 <= peak - 4321 * 8640 < 86_400_000 / 60
+    assert [point.high_at for point in points if point.high == 99] == [4321 * 8640]
+    assert (points[0].first_at, points[0].low_at, points[0].high_at) == (0, 0, 0)
+
+
+def test_only_a_client_that_asks_for_points_gets_their_times(node):
+    for raw in ("5", "9", "1", "4"):
+        node.ask("PUT", "/v1/series/times/t", raw)
+    at = {value["raw"]: value["time_stamp"] for value in node.get("/v1/series/times/t?history=1")["records"]}
+    assert node.get("/v1/plots/times/t?points=1")["points"] == [
+        {
+            "time_stamp": at["4"],
+            "low": 1,
+            "high": 9,
+            "first_at": at["5"],
+            "low_at": at["1"],
+            "high_at": at["9"],
+        }
+    ]
+    assert set(node.get("/v1/plots/times/t")["points"][0]) == {"time_stamp", "low", "high"}
+    assert node.get("/v1/plots/times/t?points=0")["detail"] == "points='0' is not a number from 1 to 1000"
 
 
 def test_a_brief_list_cuts_the_texts_that_a_page_polls(node):
