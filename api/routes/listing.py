@@ -95,12 +95,17 @@ _NEWEST = Parameter(
     "With 1, a series is listed only by its current value, and `prefix` also matches the names of series.",
     {"type": "string", "enum": ["0", "1"]},
 )
+_LOOSE = _NEWEST._replace(
+    name="loose",
+    text="With 1, `search` works as in the dashboard. It also finds names, tags and priorities, and ignores "
+    "the punctuation of JSON between words. `prefix` then also matches the names of series.",
+)
 LIST_PARAMETERS = (SINCE_PARAMETER, BEFORE_PARAMETER, PREFIX_OF_IDS, _SEARCH, _LIMIT, WAIT_FOR_RECORDS)
 _list = operation(
     ResponseDoc(200, "A page, or one `RecordView` on each line.", {JSON: PageView, NDJSON: TEXT}, LISTED),
     NOT_MODIFIED,
     problems=("catching-up",),
-    parameters=(*LIST_PARAMETERS, _NEWEST, PREFER),
+    parameters=(*LIST_PARAMETERS, _NEWEST, _LOOSE, PREFER),
     example="curl '{node}/v1/records?search=hello&before=now&limit=20'",
 )
 
@@ -154,17 +159,24 @@ def _selection(feeds: Feeds, query: Query, *, tombstones: bool) -> Selection:
     if position.before_seq is not None and query.get("wait"):
         raise Problem("bad-request", "wait works only without before; use since to wait for new records")
     tombstones = tombstones and position.before_seq is None
-    if (newest := query.get("newest", "0")) not in ("0", "1"):
-        raise Problem("bad-request", f"newest must be 0 or 1, not {newest[:40]!r}")
+    only_newest = _is_on(query, "newest")
     return Selection(
         position,
         current_grant().require_narrowed(query.prefixes()),
         search.casefold(),
         tombstones,
         backlog=feeds.backlog,
-        only_newest=newest == "1",
+        only_newest=only_newest,
+        is_loose=_is_on(query, "loose"),
         readable=current_grant().read,
     )
+
+
+def _is_on(query: Query, name: str) -> bool:
+    text = query.get(name, "0")
+    if text not in ("0", "1"):
+        raise Problem("bad-request", f"{name} must be 0 or 1, not {text[:40]!r}")
+    return text == "1"
 
 
 def _headers(node: Core, position: Position, kind: str) -> dict[str, str]:

@@ -4,8 +4,6 @@ A scan ends by the rule in `storage/reader.py`, with one exception. With `only_n
 replaced during the scan is skipped, so the scan must go on to the record that is the newest by then.
 """
 
-import re
-import unicodedata
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from functools import cache, partial
@@ -16,19 +14,13 @@ import trio
 from api.access.grant import ALL, Prefixes, minimal
 from api.feeds.backlog import Backlog
 from api.feeds.cursor import Position
+from api.routes.search import PIECE_CHARS, Search
 from node.core import Core
 from validator import Record
 from validator.manifest import manifest_of
 from validator.series import ending_of, is_readable, name_of
 
 PIECE_RECORDS = 500
-
-# About 1 ms to search, with accented letters. A whole record of 1 MiB would take 17 ms.
-PIECE_CHARS = 64 * 1024
-
-_OTHER_SPACE = re.compile(r"[\xa0\u1680\u2000-\u200a\u202f\u205f\u3000]")
-# Normalising sorts a run of combining marks in quadratic time. No word has that many (UAX #15 allows 30).
-_MANY_MARKS = re.compile(r"([^\w\x00-\x7f]{32})")
 
 # Records with their sequence numbers.
 Matches = list[tuple[int, Record]]
@@ -49,12 +41,13 @@ class Selection:
     Attributes:
         position: the start and the direction.
         prefixes: the part of the request's prefixes that the client may read. `()` is nothing.
-        search: matches in any case, composed or decomposed, and with any kind of space.
+        search: a phrase that records must have.
         tombstones: include them. `search` does not apply to them.
         only_files: only manifests.
         only_newest: leave out the values that are not current. `prefixes` then also match names.
         backlog: needed to apply `position.start_ms`.
         readable: all that the client may read.
+        is_loose: use the loose rule of `Search`. `prefixes` then also match names.
     """
 
     position: Position
@@ -65,11 +58,16 @@ class Selection:
     backlog: Backlog | None = None
     only_newest: bool = False
     readable: Prefixes = ALL
+    is_loose: bool = False
 
     @property
     def start_seq(self) -> int:
         position = self.position
         return position.after_seq if position.before_seq is None else position.before_seq
+
+    @property
+    def _selects_names(self) -> bool:
+        return self.only_newest or self.is_loose
 
     async def records(self, node: Core, lock: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
         """Yield matches with their sequence numbers, and `(last seq examined, None)` after each piece."""
@@ -97,7 +95,8 @@ class Selection:
 
     async def _scan(self, node: Core, seq: int) -> tuple[Matches, int | None]:
         """Return the matches of one piece, and the last `seq` examined, or None if no record is left."""
-        position, prefixes, search = self.position, self.prefixes, _folded(self.search, self.search)
+        position, prefixes = self.position, self.prefixes
+        search = Search(self.search, is_loose=self.is_loose) if self.search else None
         found: Matches = []
         floor_ms, backwards = position.floor_ms, position.before_seq is not None
         last_seq, chars = None, 0
@@ -125,11 +124,7 @@ class Selection:
                 continue
             if newest_of and node.is_shared(record) and _is_outdated(record, newest_of):
                 continue
-            title = record.attributes.get("title", "") if record.label else ""
-            text = f"{record.id}\n{title}\n{record.raw}" if search else ""
-            matches = (
-                search in _folded(text, search) if len(text) <= PIECE_CHARS else await _is_in(search, text)
-            )
+            matches = search is None or await search.matches(record)
             if matches and (not self.only_files or manifest_of(record)):
                 found.append((last_seq, record))
             chars += len(record.raw)
@@ -138,7 +133,7 @@ class Selection:
         return found, last_seq
 
     def _name_matches(self, record: Record, prefixes: Prefixes) -> bool:
-        return self.only_newest and name_of(record).startswith(prefixes)
+        return self._selects_names and name_of(record).startswith(prefixes)
 
     def _candidates(self, node: Core, seq: int, backwards: bool) -> list[tuple[int, Record | None]]:
         """Return the next piece. Going forward, the last piece ends at the newest sequence number."""
@@ -149,7 +144,7 @@ class Selection:
                 end = self.position.quiet_until
             else:
                 kinds += ("tombstone",)
-        prefixes = covering_names(self.prefixes) if self.only_newest else self.prefixes
+        prefixes = covering_names(self.prefixes) if self._selects_names else self.prefixes
         read = partial(
             node.arrivals,
             backwards=backwards,
@@ -182,23 +177,3 @@ def _is_outdated(record: Record, newest_of: Callable[[str], Record | None]) -> b
         return False
     newest = newest_of(name_of(record))
     return newest is None or newest.digest != record.digest
-
-
-def _folded(text: str, search: str) -> str:
-    """Fold as much as `search` can tell apart. To compose `PIECE_CHARS` of decomposed text takes 15 ms."""
-    text = text.casefold()
-    if text.isascii():
-        return text
-    if not search.isascii() and not unicodedata.is_normalized("NFC", text):
-        text = "".join(unicodedata.normalize("NFC", piece) for piece in _MANY_MARKS.split(text))
-    return text if search.isalnum() else _OTHER_SPACE.sub(" ", text)
-
-
-async def _is_in(search: str, text: str) -> bool:
-    for start in range(0, len(text), PIECE_CHARS):
-        # The pieces overlap, or a text at the end of a piece would not be found. A decomposed letter has up
-        # to four characters.
-        if search in _folded(text[start : start + PIECE_CHARS + 4 * len(search)], search):
-            return True
-        await trio.lowlevel.checkpoint()
-    return False
