@@ -15,6 +15,7 @@ while `_sealed` is empty, and no other task holds `_sending`. A write that fails
 resets the connection.
 """
 
+import errno
 import math
 import re
 import ssl
@@ -52,6 +53,10 @@ LATE_S: Final = 0.05
 
 # `write_timeout_s` applies to each piece of this size. Only one piece at a time has a sealed copy.
 WRITE_BYTES: Final = 64 * 1024
+
+# The errors of a connection on which TCP has given up. If a router or ARP has reported the client as
+# unreachable meanwhile, the kernel gives that reason instead of the timeout.
+_VANISHED_ERRNOS: Final = (errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.ENETUNREACH)
 
 # The Python client sends this header with each request.
 _PREFERS_HEALTH: Final = re.compile(rb"\r\nprefer: [^\r]{0,100}health\r\n")
@@ -137,6 +142,7 @@ class ClientConnection:
             lambda: self._http.finished,
             lambda: self._http.send_continue(),
             self._send_now,
+            lambda: self._count_cut(True),
         )
         with self._all_tasks:
             async with tasks:
@@ -238,7 +244,8 @@ class ClientConnection:
                     data = await self._answer_posts(data)
                     if not (data or self._http.finished):
                         continue
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
+                self._count_if_vanished(error)
                 return False
             except TlsError:
                 self._reset()
@@ -328,6 +335,12 @@ class ClientConnection:
             self._state.statistics.connections_cut += 1
             self._was_cut = True
 
+    def _count_if_vanished(self, error: Exception) -> None:
+        """Count a failed read or write as a cut if its cause is `vanished_timeout_s`."""
+        if isinstance(error.__cause__, OSError) and error.__cause__.errno in _VANISHED_ERRNOS:
+            self._count_cut(True)
+            self._http.cut = True
+
     async def _finish(self) -> None:
         """Half-close the connection, and start the drain."""
         if self._http.finished:
@@ -395,7 +408,8 @@ class ClientConnection:
         except trio.TooSlowError:
             self._count_cut(True)
             self._http.cut = True
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            self._count_if_vanished(error)
             await trio.lowlevel.checkpoint()  # a half-closed stream raises without letting other tasks run
         finally:
             if not sent:

@@ -75,6 +75,7 @@ class Exchange(NamedTuple):
     is_over: Callable[[], bool]
     send_continue: Callable[[], Awaitable[None]]
     send_now: SendNow
+    count_cut: Callable[[], None]
 
     @classmethod
     def of(cls, scope: HTTPScope | WebsocketScope) -> "Exchange":
@@ -136,12 +137,14 @@ class ConnectionTasks(TaskGroup):
         is_over: Callable[[], bool],
         send_continue: Callable[[], Awaitable[None]],
         send_now: SendNow,
+        count_cut: Callable[[], None],
     ) -> None:
         super().__init__()
         self._state = state
         self._is_over = is_over
         self._send_continue = send_continue
         self._send_now = send_now
+        self._count_cut = count_cut
 
     async def spawn_app(
         self,
@@ -153,7 +156,7 @@ class ConnectionTasks(TaskGroup):
         inbox = Inbox()
         extensions = cast("dict[str, dict[str, object]]", scope)["extensions"]
         extensions[_EXTENSION] = Exchange(
-            self._state, inbox.receive, self._is_over, self._send_continue, self._send_now
+            self._state, inbox.receive, self._is_over, self._send_continue, self._send_now, self._count_cut
         )
         assert self._nursery is not None  # the connection enters the task group before it reads
         self._nursery.start_soon(_run_app, self._state.access.grant_watcher, app, scope, inbox.receive, send)
@@ -246,7 +249,7 @@ class GuardedWSStream(WSStream):
     _ping_interval_s: float | None = None
     # Anything, since the last ping.
     _received = True
-    # While the application is slow to take data, the server does not read, and so cannot see a pong.
+    # While the application is slow to take data, the server does not read, so nothing can arrive.
     _delivering = False
     # Exists once a long message has arrived. Set when the application has handled all messages, or ended.
     _caught_up: trio.Event | None = None
@@ -366,8 +369,11 @@ class GuardedWSStream(WSStream):
         await self.send(StreamClosed(stream_id=self.stream_id))
 
     async def _send_pings(self) -> None:
-        """Close the WebSocket if nothing arrives between two pings."""
-        # hypercorn does not check whether pings are answered, so it never notices that a client has vanished.
+        """Send pings, and close the WebSocket if a half-received message stalls between two of them.
+
+        No pong is required, because a ping waits behind the backlog of a slow reader. If the client has
+        vanished, the ping stays unacknowledged, and TCP ends the connection after `vanished_timeout_s`.
+        """
         interval_s = self._ping_interval_s or self.config.websocket_ping_interval or math.inf
         self._received = True
         while True:
@@ -380,7 +386,8 @@ class GuardedWSStream(WSStream):
                 await trio.lowlevel.checkpoint()
             if self.closed:
                 return
-            if not (self._received or self._delivering):
+            if self.buffer.length and not (self._received or self._delivering):
+                Exchange.of(self.scope).count_cut()
                 await self._end()
                 return
             self._received = False

@@ -53,7 +53,7 @@ class HttpLimits:
     # TLS needs two round trips, which take a second over a satellite.
     handshake_timeout_s: float = 5.0
 
-    # For the whole head, which usually fits into one or two packets.
+    # For the whole head, which usually fits into one or two packets. Also the longest wait for a slot.
     head_timeout_s: float = 10.0
 
     # For each 64 KiB of a response; then the client is cut off. A proxy's socket buffers take hundreds of
@@ -87,7 +87,7 @@ class HttpLimits:
     websocket_message_bytes_max: int = MIB + 64 * KIB
 
     # Home routers forget a silent connection after 30 to 60 s. A client that is silent for a whole interval
-    # is disconnected.
+    # in the middle of a message is disconnected.
     websocket_ping_interval_s: float = 20.0
 
     # For a slot; then 429, or 503 for tus. Shorter than the 30 s after which a node gives up on a silent

@@ -99,10 +99,12 @@ async def test_a_message_at_the_deadline_of_a_ping_is_answered(virtual_clock, is
     async with running(PlainApp(), LIMITS) as server:
         client = await server.client()
         assert (await client.ask(HANDSHAKE)).status == 101
+        await client.say(frame(b"hel", fin=False) + frame(b"", 9))
+        assert await client.take(2) == b"\x8a\x00"  # The pong shows that the half message has arrived.
         await wait_all_tasks_blocked()
         virtual_clock.jump(LIMITS.websocket_ping_interval_s)
         assert await client.take(2) == b"\x89\x00"
-        await say_at_deadline(virtual_clock, client, frame(b"hello"), is_noticed)
+        await say_at_deadline(virtual_clock, client, frame(b"lo", 0), is_noticed)
         assert await WebSocket(client).text() == "hello"
 
 

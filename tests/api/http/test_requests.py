@@ -257,7 +257,9 @@ async def test_head_and_body_leave_in_one_write() -> None:
         for path, count in ((b"/", 1), (b"/piece", 1), (b"/more", 2)):
             writes.clear()
             state, here = ServerState(HttpLimits()), ("127.0.0.1", 80)
-            tasks = ConnectionTasks(state, lambda: False, trio.lowlevel.checkpoint, lambda _: True)
+            tasks = ConnectionTasks(
+                state, lambda: False, trio.lowlevel.checkpoint, lambda _: True, lambda: None
+            )
             async with tasks:
                 http = GuardedH11(state, ASGIWrapper(sized_answers), tasks, False, here, here, send)
                 await http.handle(RawData(GET.replace(b" / ", b" %s " % path)))

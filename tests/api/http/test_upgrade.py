@@ -5,6 +5,7 @@ import trio
 
 from api.http.exchange import INBOX_EVENTS_MAX
 from api.http.limits import HttpLimits
+from tests.api.live import live, post
 from tests.api.rawhttp import HANDSHAKE, RawClient, Running, eventually, frame, running
 from tests.api.small_apps import PlainApp
 
@@ -145,10 +146,11 @@ async def test_messages_sent_before_the_hang_up_are_still_delivered() -> None:
 
 @pytest.mark.heavy
 @pytest.mark.also_https
-async def test_a_client_that_is_silent_even_to_a_ping_is_cut(virtual_clock: trio.abc.Clock) -> None:
-    """A client that does not answer pings is disconnected. Plain hypercorn does not check for the answers."""
+async def test_a_client_that_falls_silent_within_a_message_is_cut(virtual_clock: trio.abc.Clock) -> None:
     async with running(PlainApp(), HttpLimits(websocket_ping_interval_s=0.5, linger_timeout_s=0.2)) as server:
         dead, alive = await opened(server), await opened(server)
+        await dead.say(frame(b"hi")[:-1])
+        await alive.say(frame(b"h", fin=False))
 
         async def answer_pings(task_status: trio.TaskStatus[None]) -> None:
             for number in range(4):
@@ -162,8 +164,31 @@ async def test_a_client_that_is_silent_even_to_a_ping_is_cut(virtual_clock: trio
             assert await dead.rest() == b"\x89\x00"
         await dead.stream.aclose()
         await eventually(lambda: server.statistics.connections_open == 1)
-        await alive.say(frame(b"hi"))
+        assert server.statistics.connections_cut == 1
+        await alive.say(frame(b"i", 0))
         await alive.until(b"\x81\x02hi")
+
+
+@pytest.mark.also_https
+async def test_a_client_need_not_answer_pings(virtual_clock: trio.abc.Clock) -> None:
+    """A client that is behind reaches a ping only after its backlog."""
+    async with running(PlainApp(), HttpLimits(websocket_ping_interval_s=0.1)) as server:
+        client = await opened(server)
+        assert await client.take(8) == b"\x89\x00" * 4
+        await client.say(frame(b"hi"))
+        await client.until(b"\x81\x02hi")
+
+
+@pytest.mark.parametrize("records", [1, 200], ids=["while-reading", "while-writing"])
+@pytest.mark.also_https
+async def test_a_client_that_tcp_gives_up_on_counts_as_cut(records: int) -> None:
+    """The kernel treats a window that stays closed like a client that has vanished."""
+    async with live(HttpLimits(vanished_timeout_s=0.3)) as it:
+        await it.websocket("/websocket", receive_buffer=1024)
+        for _ in range(records):
+            post(it.node, "x" * 12_000)
+        await eventually(lambda: it.server.statistics.connections_open == 0)
+        assert (it.server.statistics.connections_cut, it.feeds.statistics.cut["raw"]) == (1, 1)
 
 
 @pytest.mark.heavy

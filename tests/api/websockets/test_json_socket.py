@@ -287,7 +287,7 @@ async def test_the_number_of_unanswered_messages_is_limited(count: int, each_byt
 
     scope: Any = {"type": "websocket", "headers": [], "query_string": b"", "client": ("127.0.0.1", 1)}
     async with trio.open_nursery() as nursery:
-        scope["extensions"] = {"dayfly": Exchange(ServerState(HttpLimits()), None, None, None, None)}
+        scope["extensions"] = {"dayfly": Exchange(ServerState(HttpLimits()), *[None] * 5)}
         socket = Socket(scope, receive.receive, send)
         nursery.start_soon(serve_json, Feeds(node), Access(), socket)
         put.send_nowait({"type": "websocket.connect"})
