@@ -114,6 +114,7 @@ async def serve_until(
     async with trio.open_nursery() as connections:
         async with trio.open_nursery() as accepting:
             accepting.start_soon(accept_clients, listener, serve_one, connections)
+            accepting.start_soon(state.retry_waiting)
             await shutdown()
             await state.context.terminated.set()  # from now on, each response closes its connection
             accepting.cancel_scope.cancel()

@@ -22,11 +22,13 @@ from api.http.reply import FastTopics, Handler, Reply
 from api.http.waiting import TOTAL, WaitingRoom
 from api.statistics import ServerStatistics
 from cluster.address import counted_address
+from cluster.pacing import LogLimit
+from eventbus import Wakeup
+from eventbus.log import Logger
 from node.replication.waiting import AWAITED_RECORDS_MAX
 
-# After a restart, subscribers connect faster than their requests are read. So a connection past a limit of
-# requests waits this long, and again as long as others have become subscribers meanwhile.
-PLACE_WAIT_S: Final = 0.5
+# How often `retry_waiting` wakes a connection that waits for a slot.
+SLOT_RETRY_S: Final = 0.5
 
 # A flood of connections must not displace a publisher at work. So a connection that was used within this time
 # yields only to its own address, unless its client repeats requests. A subscriber between two long polls does
@@ -45,6 +47,8 @@ CURRENT_SLOT: Final = ContextVar["ClientSlot"]("slot")
 # The connections that have answered a request and wait for the next, longest idle first. Each has a function
 # that ends it, or returns False if its next request has begun to arrive.
 KeptConnections = dict["ClientSlot", Callable[[], bool]]
+
+_log = Logger("api.http.state")
 
 
 class ServerState:
@@ -85,9 +89,10 @@ class ServerState:
         self.kept: KeptConnections = {} if kept is None else kept
         self.connections_by_address = AddressCounter()
         self.subscribers_by_address = AddressCounter()
-        self.subscribed = 0  # since the start
+        self._refusals_logged = LogLimit()
         self.waiting = WaitingRoom()
         self.waiting_count = 0
+        self._began_waiting = Wakeup()
         most = limits.bodies_bytes_max
         self._bodies = Pool("bytes of requests in memory", most, share_of(most, limits.body_bytes_max))
         most = limits.websocket_bytes_max
@@ -173,16 +178,46 @@ class ServerState:
         return [(b"dayfly-health", self._trouble().encode() or b"ok")]
 
     async def wait_for_place(self, address: str | None) -> None:
-        """Wait a little while `full`. The caller must check again."""
+        """Wait while `full`, for at most `head_timeout_s`. The caller must check again."""
+        if self.full(address) is None:
+            return
         self.waiting_count += 1
+        self._began_waiting.notify()
         try:
-            seen, end_s = -1, trio.current_time() + self.limits.head_timeout_s
-            while seen != self.subscribed and self.full(address) is not None and trio.current_time() < end_s:
-                seen = self.subscribed
-                with trio.move_on_after(PLACE_WAIT_S):
-                    await self.waiting.wait(address or TOTAL, lambda: self.make_room(address))
+            with trio.move_on_after(self.limits.head_timeout_s):
+                await self.waiting.wait(address or TOTAL, lambda: self.make_room(address))
         finally:
             self.waiting_count -= 1
+
+    async def retry_waiting(self) -> None:
+        """Wake the first waiting connection now and then. If it finds a slot, it wakes the next.
+
+        No release tells when an idle connection has outlived `IN_USE_S`, or another port has freed a slot.
+        With a timer for each waiting connection, a flood of them would keep the node busy.
+        """
+        while True:
+            await self._began_waiting.take()
+            while self.waiting_count:
+                await trio.sleep(SLOT_RETRY_S)
+                self.waiting.released(TOTAL)
+
+    def log_refused_connection(self, address: str | None) -> None:
+        """Log, at most once a minute, which limit has left no slot for a connection."""
+        if not self._refusals_logged.allows(trio.current_time()):
+            return
+        limits = self.limits
+        if address and self.connections_by_address.count(address) >= limits.connections_per_address_max:
+            limit = f"{limits.connections_per_address_max} connections from one address"
+        elif self.full(None) is not None:
+            limit = f"{limits.requests_max} requests at once"
+        else:
+            limit = f"{limits.connections_max} connections (--connections-max)"
+        _log.warning(
+            "connections are refused; let clients open fewer at once, or use more nodes",
+            limit=limit,
+            client=address or "a trusted proxy",
+            refused=self.statistics.connections_refused,
+        )
 
     def remove_connection(self, address: str | None) -> None:
         self.statistics.connections_open -= 1
@@ -315,7 +350,10 @@ class ClientSlot:
             files = state.statistics.connections_open + state.waiting_count
             if crowd < state.limits.connections_max * 3 // 4 and files < state.limits.connections_max:
                 await state.wait_for_place(self._own)
-        return state.add_connection(self.holder)
+        if state.add_connection(self.holder):
+            return True
+        state.log_refused_connection(self._own)
+        return False
 
     def keep(self, end: Callable[[], bool], now_s: float) -> None:
         """Offer the place of this idle connection to new ones. For `end`, see `ServerState.kept`."""
@@ -346,7 +384,6 @@ class ClientSlot:
         ):
             self.subscriber = client
             counts.connections_subscribed += 1
-            state.subscribed += 1
             state.waiting.released(TOTAL)
             if self.holder is not None:
                 state.remove_client(self.holder)
@@ -367,7 +404,11 @@ class ClientSlot:
     async def resume(self) -> bool:
         """Take a place for the request that follows a feed. Return False if none comes free."""
         await self.state.wait_for_place(self._own)
-        return self._resume_now()
+        if self._resume_now():
+            return True
+        self.state.statistics.connections_refused += 1
+        self.state.log_refused_connection(self._own)
+        return False
 
     def _resume_now(self) -> bool:
         if self.state.full(self._own) is not None:

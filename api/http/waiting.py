@@ -18,7 +18,10 @@ class WaitingRoom:
 
     async def wait(self, address: str, full: Callable[[], str | None]) -> None:
         """Wait until `full` returns None instead of `address` or `TOTAL`. The caller takes the room."""
+        key = None
         while (limit := full()) is not None:
+            if key == TOTAL and limit != TOTAL:  # Another address may be able to use what was released.
+                self.released(TOTAL)
             key = counted_address(limit)
             lot = self._lots.setdefault(key, trio.lowlevel.ParkingLot())
             try:

@@ -18,7 +18,7 @@ import pytest
 import trio
 
 from tests.api.nodes import lone_node
-from tests.api.rawhttp import RawClient, eventually
+from tests.api.rawhttp import RawClient, eventually, post
 from tests.foreign import need
 from tests.hostile.http_attacks import (
     LONG,
@@ -120,10 +120,12 @@ def clients_of(node: NodeProcess) -> dict[str, int]:
 
 
 async def test_one_address_gets_no_more_than_its_share(node: NodeProcess) -> None:
-    """Of 100 connections from one address the node accepts 64 and closes the others at once. Clients at other
-    addresses are still served."""
+    """Of 100 connections from one address the node accepts 64 and closes the others after their wait.
+    Clients at other addresses are still served."""
     clients = [await RawClient.connect(node.port, "127.0.1.1") for _ in range(100)]
     try:
+        for client in clients:  # An unfinished body keeps its slot for longer than the others wait.
+            await client.say(post(b"x" * 40_000, "/v1/records")[:-1])
         await eventually(lambda: clients_of(node)["connections_refused"] == 36)
         await eventually(lambda: clients_of(node)["connections_open"] == 65)  # with that of this request
     finally:

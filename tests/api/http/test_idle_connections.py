@@ -1,12 +1,14 @@
 """At a limit, a new connection takes the place of the one that has been idle longest."""
 
 import pytest
+import structlog
+import trio
 from trio.testing import wait_all_tasks_blocked
 
 from api.feeds.hub import FeedLimits
 from api.http.limits import HttpLimits
 from tests.api.live import live
-from tests.api.rawhttp import GET, eventually, running
+from tests.api.rawhttp import GET, HANDSHAKE, eventually, running
 from tests.api.small_apps import PlainApp
 
 
@@ -50,13 +52,33 @@ async def test_another_address_displaces_no_publisher_at_work(monkeypatch):
 
 
 async def test_a_waiting_connection_gets_the_place_of_one_that_becomes_idle(monkeypatch):
-    monkeypatch.setattr("api.http.state.PLACE_WAIT_S", 3600)
+    monkeypatch.setattr("api.http.state.SLOT_RETRY_S", 3600)
     async with running(PlainApp(), HttpLimits(requests_max=1)) as server:
         busy = await server.client()
         await busy.ask(GET + GET[:5])
         waiting = await server.client()
         await waiting.say(GET)
         assert (await busy.ask(GET[5:])).status == (await waiting.answer()).status == 200
+
+
+async def test_a_crowd_waits_until_used_connections_yield(virtual_clock):
+    async with running(PlainApp(), HttpLimits(requests_max=3)) as server:
+        crowd = [await server.client(f"127.0.1.{number}") for number in range(1, 6)]
+        for client in crowd:
+            await client.say(GET)
+        assert [(await client.answer()).status for client in crowd] == [200] * 5
+
+
+async def test_a_node_that_stays_full_refuses_and_logs_it_once(virtual_clock):
+    async with running(PlainApp(), HttpLimits(requests_max=1, head_timeout_s=2)) as server:
+        assert (await (await server.client()).ask(HANDSHAKE)).status == 101
+        start_s = trio.current_time()
+        with structlog.testing.capture_logs() as logs:
+            for client in [await server.client() for _ in range(3)]:
+                assert await client.rest() == b""
+        assert trio.current_time() - start_s >= 2
+        assert server.statistics.connections_refused == 3
+        assert [(line["log_level"], line["limit"]) for line in logs] == [("warning", "1 requests at once")]
 
 
 async def after_long_poll(it, source=None):
