@@ -57,6 +57,7 @@ from storage import (
     open_store,
 )
 from validator import Record, Validator, Verdict, default_chain, key_bound
+from validator.name_filter import NameFilter
 from validator.series_note import SeriesNote, note_id, read_note
 
 # `api` does not import `storage`, and gets these names here.
@@ -491,11 +492,12 @@ class Core(StoreReplica):
         kinds: tuple[Kind, ...] = (),
         floor_ms: int = 0,
         bytes_max: int | None = None,
+        names: NameFilter | None = None,
     ) -> list[tuple[int, Record | None]]:
         """Return (sequence number, record) pairs after `seq`, in arrival order. Hidden records are None.
 
-        `prefix`, `kinds` and `floor_ms` let the store skip records (see `storage.base.Candidates`). It may
-        return others too, so the caller still filters. Only an empty list means that none is left.
+        `prefix`, `names`, `kinds` and `floor_ms` let the store skip records (see `StoreReader.candidates`).
+        It may return others too, so the caller still filters. Only an empty list means that none is left.
 
         Args:
             backwards: go back from `seq` instead, newest first.
@@ -512,6 +514,7 @@ class Core(StoreReplica):
             kinds=kinds,
             floor_ms=floor_ms,
             bytes_max=bytes_max,
+            names=names.names if names else (),
         )
         leave_out = is_reserved if tombstones else is_hidden
         return [(seq, None if leave_out(record) else record) for seq, record in arrived]

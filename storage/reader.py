@@ -8,7 +8,7 @@ beside steady posts. It notes the newest record when it begins, by sequence numb
 with the slice that reaches that record. So it finishes even if posts arrive faster than it reads.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from storage.base import READ_BYTES, Kind, Store, candidates_of
 from storage.journal.store import JournalStore
@@ -59,13 +59,19 @@ class StoreReader:
         floor_ms: int = 0,
         bytes_max: int | None = READ_BYTES,
         disk_prefixes: tuple[str, ...] | None = None,
+        names: Collection[str] = (),
     ) -> list[tuple[int, Record]]:
         """Return a slice of the records that `Candidates` describes.
 
         Args:
             disk_prefixes: read from the disk only records that may have one of them, so none for (). Records
                 in memory are returned all the same. It excludes `backwards`, `prefixes` or `kinds`.
+            names: a further condition, if any are given: the record belongs to one, or is a tombstone.
         """
+        if names and isinstance(self._store, MemoryStore):
+            return self._store.candidates_by_name(
+                names, seq, wall_ms, count_max, backwards=backwards, floor_ms=floor_ms, bytes_max=bytes_max
+            )
         if self._journal:
             return self._journal.candidates(
                 seq,

@@ -11,8 +11,9 @@ the index takes 11 bytes per record.
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
+from storage.memory.packed_search import PackedSearch
 from validator import Record
 from validator.series import name_of
 
@@ -85,6 +86,21 @@ class SeqList:
             while (at := searched.rfind(wanted, 0, at * width) // width) >= 0:
                 yield seqs[at]
 
+    def with_subtags(self, wanted: Iterable[int], seq: int, backwards: bool) -> Iterator[int]:
+        """Yield like `after` or `before` what `PackedSearch` finds. Every number must have a subtag.
+
+        To merge one run for each would search the whole list for a rare subtag, before the first result.
+        """
+        search = PackedSearch({subtag.to_bytes(2) for subtag in wanted}, 2)
+        if backwards:
+            for seqs, _, subtags in reversed(self.segments[: bisect_left(self._firsts, seq)]):
+                for at in reversed(search.find(subtags, range(bisect_left(seqs, seq)))):
+                    yield seqs[at]
+        else:
+            for seqs, _, subtags in self.segments[max(bisect_right(self._firsts, seq) - 1, 0) :]:
+                for at in search.find(subtags, range(bisect_right(seqs, seq), len(seqs))):
+                    yield seqs[at]
+
 
 class TopicIndex:
     def __init__(self) -> None:
@@ -133,6 +149,10 @@ def topic_code(id: str) -> int:
     """Return a hash of the id's topic that fits into a signed 32-bit integer."""
     topic, slash, _ = id.partition("/")
     return hash(topic) & _CODE_MASK if slash else _NO_TOPIC
+
+
+def name_subtag(name: str) -> int:
+    return hash(name) & _SUBTAG_MASK | _SUBTAG_MIN
 
 
 def _subtag(id: str) -> int:

@@ -6,7 +6,7 @@ Methods with a `bytes_max` read one slice, as `StoreReader` describes, or everyt
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import islice, tee
 from typing import TypeVar, cast
@@ -41,6 +41,7 @@ SLICE_STUBS_MAX = 256
 # Bounds the pause of a search by time stamp, which each ping may cause.
 SEARCHED_RECORDS_MAX = 20_000
 
+_Arrivals = Iterator[tuple[int, Entry]]
 _Found = TypeVar("_Found", bound=Entry | None)
 
 
@@ -217,6 +218,43 @@ class MemoryStore:
         disk_prefixes: tuple[str, ...] | None = None,
     ) -> list[tuple[int, Record]]:
         """Return the records that `Candidates` and `StoreReader.candidates` describe."""
+
+        def find(seq: int, floor_ms: int) -> _Arrivals:
+            if disk_prefixes is not None:
+                return self._tables.in_memory_or_under(disk_prefixes, seq, floor_ms)
+            return self._tables.arrivals(seq, backwards, prefixes, kinds, floor_ms)
+
+        return self._read_arrivals(find, seq, wall_ms, count_max, backwards, floor_ms, bytes_max)
+
+    def candidates_by_name(
+        self,
+        names: Collection[str],
+        seq: int,
+        wall_ms: int,
+        count_max: int,
+        *,
+        backwards: bool,
+        floor_ms: int,
+        bytes_max: int | None,
+    ) -> list[tuple[int, Record]]:
+        """Return records like `candidates`, but skip most that cannot belong to one of the names."""
+
+        def find(seq: int, floor_ms: int) -> _Arrivals:
+            return self._tables.named(names, seq, backwards, floor_ms)
+
+        return self._read_arrivals(find, seq, wall_ms, count_max, backwards, floor_ms, bytes_max)
+
+    def _read_arrivals(
+        self,
+        find: Callable[[int, int], _Arrivals],
+        seq: int,
+        wall_ms: int,
+        count_max: int,
+        backwards: bool,
+        floor_ms: int,
+        bytes_max: int | None,
+    ) -> list[tuple[int, Record]]:
+        """Load the first live records among the entries that `find(seq, floor_ms)` yields."""
         found: list[tuple[int, Record]] = []
         if count_max < 1:
             return found
@@ -229,10 +267,7 @@ class MemoryStore:
         if tables.stubs.count:  # After a suspend, millions of stubs may have expired. Skip their segments.
             floor_ms = max(floor_ms, wall_ms - self._ttl_ms + 1)
         while True:  # A further round is needed only to make up for damaged rows.
-            if disk_prefixes is not None:
-                arrived = tables.in_memory_or_under(disk_prefixes, seq, floor_ms)
-            else:
-                arrived = tables.arrivals(seq, backwards, prefixes, kinds, floor_ms)
+            arrived = find(seq, floor_ms)
             live = islice((pair for pair in arrived if pair[1].key >= oldest), count_max - len(found))
             if not tables.stubs.count:
                 return found + cast("list[tuple[int, Record]]", list(live))

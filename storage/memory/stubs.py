@@ -4,7 +4,10 @@ A stub has all that is needed to find the record's row, and to remove the record
 expiry and the comparison with peers work even if the disk does not.
 
 A Python object for each record would take more memory than its fields. So stubs are packed into byte arrays,
-and a `Stub` is made only when one is used. With the two hash indexes, a stub takes about 100 bytes.
+and a `Stub` is made only when one is used. With the two hash indexes, a stub takes about 110 bytes.
+
+Beside each stub lies its head: the first bytes of its id. A reader of a prefix searches the heads, and so
+reads few rows in vain, even if the prefix has no slash and the index by topic cannot help.
 """
 
 import struct
@@ -17,6 +20,7 @@ import msgspec
 
 from storage.memory.arrivals import newest_ms
 from storage.memory.by_topic import topic_code
+from storage.memory.packed_search import PackedSearch
 from storage.sums import TIME_BYTES
 from validator import ExtendedRecord, Record
 from validator.series import has_series
@@ -29,6 +33,12 @@ BUCKET_ENTRIES = 256
 
 # Bounds the overhead at 12 MB if a store has a huge limit. Buckets grow longer from 17 million records on.
 BUCKETS_MAX = 65_535
+
+# Each byte adds about 0.6 % to the memory of an evicted record.
+HEAD_BYTES = 8
+
+_CLEAR_TOP_BIT = bytes(byte & 0x7F for byte in range(256))
+_SET_TOP_BIT = bytes(byte | 0x80 for byte in range(256))
 
 # The most bits that always make a valid character.
 _TAG_MASK = 2**20 - 1
@@ -108,11 +118,26 @@ class HashIndex:
 class _Segment(msgspec.Struct, gc=False):
     seqs: "array[int]"
     packed: bytearray
+    heads: bytearray
     newest_ms: int  # No time stamp in this segment is later.
     peak_ms: int  # No time stamp in this segment or an earlier one is later.
 
     def stub(self, at: int) -> Stub:
         return Stub(self.seqs[at], *_PACKED.unpack_from(self.packed, at * _PACKED.size))
+
+
+def _marked(heads: bytes) -> bytearray:
+    """Set the top bits of packed heads as `PackedSearch` needs them."""
+    marked = bytearray(heads.translate(_CLEAR_TOP_BIT))
+    marked[::HEAD_BYTES] = heads[::HEAD_BYTES].translate(_SET_TOP_BIT)
+    return marked
+
+
+def _heads_of(prefixes: tuple[str, ...]) -> set[bytes]:
+    """Return the heads to search for, or none if every id matches."""
+    if "" in prefixes:
+        return set()
+    return {bytes(_marked(prefix.encode(errors="replace")[:HEAD_BYTES])) for prefix in prefixes}
 
 
 class StubTable:
@@ -140,14 +165,16 @@ class StubTable:
             )
             for seq, record in records.items()
         ]
+        heads = [record.id.encode()[:HEAD_BYTES].ljust(HEAD_BYTES, b"\0") for record in records.values()]
         if not self._segments or len(self._segments[-1].seqs) + len(records) > SEGMENT_STUBS_MAX:
             peak_ms = self._segments[-1].peak_ms if self._segments else 0
-            self._segments.append(_Segment(array("Q"), bytearray(), 0, peak_ms))
+            self._segments.append(_Segment(array("Q"), bytearray(), bytearray(), 0, peak_ms))
             self._firsts.append(next(iter(records)))
         segment = self._segments[-1]
         # Unlike `+=`, `+` allocates no spare room.
         segment.seqs = segment.seqs + array("Q", records)
         segment.packed = segment.packed + b"".join(packed)
+        segment.heads = segment.heads + _marked(b"".join(heads))
         segment.newest_ms = max(segment.newest_ms, newest_ms(records.values()))
         segment.peak_ms = max(segment.peak_ms, segment.newest_ms)
         self.ids.extend([hash(record.id) for record in records.values()], records)
@@ -160,10 +187,11 @@ class StubTable:
         segment = self._segments[i]
         at = bisect_left(segment.seqs, stub.seq)
         del segment.seqs[at], segment.packed[at * _PACKED.size : (at + 1) * _PACKED.size]
+        del segment.heads[at * HEAD_BYTES : (at + 1) * HEAD_BYTES]
         if not segment.seqs:
             del self._segments[i], self._firsts[i]
         elif not len(segment.seqs) % 16:  # An array keeps its memory while it shrinks by single items.
-            segment.seqs, segment.packed = segment.seqs[:], segment.packed[:]
+            segment.seqs, segment.packed, segment.heads = segment.seqs[:], segment.packed[:], segment.heads[:]
         self.ids.remove(stub.id_hash, stub.seq)
         self._digests.remove(hash(stub.digest), stub.seq)
         self.count -= 1
@@ -190,20 +218,27 @@ class StubTable:
             return []
         return [stub for stub in map(self.get, seqs) if stub is not None and stub.id_hash == hash(id)]
 
-    def after(self, seq: int, floor_ms: int) -> Iterator[Stub]:
-        """Yield the stubs after `seq`, and skip segments that are wholly older than `floor_ms`."""
+    def after(self, seq: int, floor_ms: int, prefixes: tuple[str, ...] = ()) -> Iterator[Stub]:
+        """Yield the stubs after `seq`, and skip segments that are wholly older than `floor_ms`.
+
+        With `prefixes`, also skip most stubs whose heads show that their ids have none of them.
+        """
+        search = PackedSearch(_heads_of(prefixes), HEAD_BYTES)
         start = max(bisect_right(self._firsts, seq) - 1, self._count_older(floor_ms))
         for i in range(start, len(self._segments)):
             segment = self._segments[i]
             if segment.newest_ms >= floor_ms:
-                yield from map(segment.stub, range(bisect_right(segment.seqs, seq), len(segment.seqs)))
+                later = range(bisect_right(segment.seqs, seq), len(segment.seqs))
+                yield from map(segment.stub, search.find(segment.heads, later))
 
-    def before(self, seq: int, floor_ms: int) -> Iterator[Stub]:
+    def before(self, seq: int, floor_ms: int, prefixes: tuple[str, ...] = ()) -> Iterator[Stub]:
         """Yield the stubs before `seq` like `after`, but newest first."""
+        search = PackedSearch(_heads_of(prefixes), HEAD_BYTES)
         for i in reversed(range(self._count_older(floor_ms), bisect_left(self._firsts, seq))):
             segment = self._segments[i]
             if segment.newest_ms >= floor_ms:
-                yield from map(segment.stub, reversed(range(bisect_left(segment.seqs, seq))))
+                earlier = range(bisect_left(segment.seqs, seq))
+                yield from map(segment.stub, reversed(search.find(segment.heads, earlier)))
 
     def older_until(self, floor_ms: int) -> int | None:
         """Return a sequence number up to which the stubs are older than `floor_ms`, or None if all are."""

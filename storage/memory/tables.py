@@ -1,4 +1,4 @@
-"""The tables of a store: its records by key, digest, id, arrival, topic and kind.
+"""The tables of a store: its records by key, digest, id, arrival, topic, kind and name.
 
 A store with a journal evicts records in their order of arrival. So a record is in one of three states:
 
@@ -6,31 +6,35 @@ A store with a journal evicts records in their order of arrival. So a record is 
 - Evicted: it has a stub in `stubs` instead, and lookups return that.
 - Pinned: it has a stub too, but stays in `_by_digest`, and lookups return the record.
 
-The indexes by key, topic and kind, and the counts, cover all three. The garbage collector can skip the
+The indexes by key, topic, kind and name, and the counts, cover all three. The garbage collector can skip the
 tables, so its pauses stay short at millions of records.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from heapq import merge
 from itertools import chain, groupby, islice, takewhile
-from typing import get_args
+from typing import Literal, get_args
 
 from storage.base import Kind
 from storage.index import Index
 from storage.memory.arrivals import ArrivalLog
 from storage.memory.by_digest import SHARDS, DigestTable
-from storage.memory.by_topic import SeqList, TopicIndex, topic_code
+from storage.memory.by_topic import SeqList, TopicIndex, name_subtag, topic_code
 from storage.memory.stubs import SEGMENT_STUBS_MAX, Stub, StubTable
 from storage.memory.young import YoungSum
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE
-from validator.series import has_series
+from validator.name_filter import ends_check
+from validator.series import has_series, name_of
 from validator.special import is_pinned
 
 # What a recent record takes besides its id, text and label: its objects, signature and entries (measured).
 RECORD_OVERHEAD_BYTES = 500
 
 Entry = Record | Stub
+
+# Only readers of names ask for the notices of ended checks. Records of all kinds but "series" are pinned.
+_Kind = Kind | Literal["ended"]
 
 
 def memory_of(record: Record) -> int:
@@ -64,7 +68,9 @@ class Tables:
         self._log = ArrivalLog()
         self._pinned = SeqList()
         self._by_topic = TopicIndex()
-        self._by_kind: dict[Kind, SeqList] = {kind: SeqList() for kind in get_args(Kind)}
+        # In the list "series", the subtag of each value is that of its name.
+        self._by_kind: dict[_Kind, SeqList] = {kind: SeqList() for kind in get_args(Kind)}
+        self._by_kind["ended"] = SeqList()
 
     # --- lookups ----------------------------------------------------------------------------------------
 
@@ -98,27 +104,57 @@ class Tables:
     def arrivals(
         self, seq: int, backwards: bool, prefixes: tuple[str, ...], kinds: tuple[Kind, ...], floor_ms: int
     ) -> Iterator[tuple[int, Entry]]:
-        """Yield what `Candidates` describes, expired or not. Prefixes help only if each has a slash."""
+        """Yield what `Candidates` describes, expired or not.
+
+        If a prefix has no slash, all recent records are among them.
+        """
         if kinds:
             return self._listed([(self._by_kind[kind], 0) for kind in kinds], seq, backwards, floor_ms)
         if prefixes and all("/" in prefix for prefix in prefixes):
             return self._listed(self._by_topic.lists(prefixes), seq, backwards, floor_ms)
         if backwards:
-            return chain(self._log.before(seq, floor_ms), self._numbered(self.stubs.before(seq, floor_ms)))
+            stubs = self.stubs.before(seq, floor_ms, prefixes)
+            return chain(self._log.before(seq, floor_ms), self._numbered(stubs))
         if seq < self.evicted_seq:
-            return chain(self._numbered(self.stubs.after(seq, floor_ms)), self._log.after(seq, floor_ms))
+            stubs = self.stubs.after(seq, floor_ms, prefixes)
+            return chain(self._numbered(stubs), self._log.after(seq, floor_ms))
         return self._log.after(seq, floor_ms)
 
     def in_memory_or_under(
         self, prefixes: tuple[str, ...], seq: int, floor_ms: int
     ) -> Iterator[tuple[int, Entry]]:
         """Yield the arrivals after `seq`, but skip evicted records that cannot have one of the prefixes."""
-        if seq >= self.evicted_seq or not all("/" in prefix for prefix in prefixes):
+        if seq >= self.evicted_seq or "" in prefixes:
             return self.arrivals(seq, False, (), (), floor_ms)
-        listed = self._listed([(self._pinned, 0), *self._by_topic.lists(prefixes)], seq, False, floor_ms)
+        if all("/" in prefix for prefix in prefixes):
+            listed = self._listed([(self._pinned, 0), *self._by_topic.lists(prefixes)], seq, False, floor_ms)
+        else:
+            seq = max(seq, self._older_until(floor_ms))
+            under = (stub.seq for stub in self.stubs.after(seq, floor_ms, prefixes))
+            listed = self._merged([self._pinned.after(seq), under], False, seq)
         return chain(
             takewhile(lambda pair: pair[0] <= self.evicted_seq, listed), self._log.after(seq, floor_ms)
         )
+
+    def named(
+        self, names: Collection[str], seq: int, backwards: bool, floor_ms: int
+    ) -> Iterator[tuple[int, Entry]]:
+        """Yield the arrivals that may belong to one of the names.
+
+        These include all tombstones and notices of ended checks, which have no name and need no disk.
+        """
+        old_seq = self._older_until(floor_ms)
+        nameless = self._by_kind["tombstone"], self._by_kind["ended"]
+        by_id = sorted(number for name in names for number in self._seqs_of_id(name))
+        if backwards:
+            runs = [seqs.before(seq) for seqs in nameless]
+            runs.append(number for number in reversed(by_id) if number < seq)
+        else:
+            seq = max(seq, old_seq)
+            runs = [seqs.after(seq) for seqs in nameless]
+            runs.append(number for number in by_id if number > seq)
+        runs.append(self._by_kind["series"].with_subtags(map(name_subtag, names), seq, backwards))
+        return self._merged(runs, backwards, old_seq)
 
     def sum_young(self, lower_ms: int, upper_ms: int, count_max: int) -> tuple[int, int]:
         """Return the two results of `YoungSum`, or zeros if over `count_max` entries would be searched."""
@@ -129,14 +165,24 @@ class Tables:
         young.add(stubs)
         return young.records, young.total
 
+    def _seqs_of_id(self, id: str) -> list[int]:
+        """Return the sequence numbers of the entries of `by_id`."""
+        seq = self.ids_like(id).get(id)
+        return [stub.seq for stub in self.stubs.by_id(id)] if seq is None else [seq]
+
     def _listed(
         self, lists: list[tuple[SeqList, int]], seq: int, backwards: bool, floor_ms: int
     ) -> Iterator[tuple[int, Entry]]:
-        old_seq = self._older_until(floor_ms) if floor_ms else 0
+        old_seq = self._older_until(floor_ms)
         runs = [
             seqs.before(seq, tag) if backwards else seqs.after(max(seq, old_seq), tag) for seqs, tag in lists
         ]
-        # A record may be in two lists.
+        return self._merged(runs, backwards, old_seq)
+
+    def _merged(
+        self, runs: Sequence[Iterable[int]], backwards: bool, old_seq: int
+    ) -> Iterator[tuple[int, Entry]]:
+        """Yield the entries for sorted runs of sequence numbers, each once. Stop at `old_seq` or below."""
         numbers = runs[0] if len(runs) == 1 else (n for n, _ in groupby(merge(*runs, reverse=backwards)))
         for number in numbers:
             if number <= old_seq:
@@ -147,6 +193,8 @@ class Tables:
 
     def _older_until(self, floor_ms: int) -> int:
         """Return a sequence number up to which all records are older than `floor_ms`."""
+        if not floor_ms:
+            return 0
         seq = self.stubs.older_until(floor_ms)
         return max(self.evicted_seq, self._log.older_until(floor_ms)) if seq is None else seq
 
@@ -188,7 +236,8 @@ class Tables:
                 if record.is_tombstone:
                     self.tombstones += 1
                 for kind in _kinds(record):
-                    self._by_kind[kind].append(seq)
+                    subtag = name_subtag(name_of(record)) if kind == "series" else 0
+                    self._by_kind[kind].append(seq, 0, subtag)
         if has_topics:
             self._by_topic.extend(run)
         self.keys.extend(keys)
@@ -232,7 +281,7 @@ class Tables:
         """Remove a record, which must be present. An evicted one may be given as its stub or as itself."""
         if isinstance(entry, Stub):
             seq, code, is_extended = entry.seq, entry.topic_code, entry.is_extended
-            kinds: tuple[Kind, ...] = ("series",) if entry.has_series else ()
+            kinds: tuple[_Kind, ...] = ("series",) if entry.has_series else ()
             self.stubs.remove(entry)
         else:
             seq, code, is_extended = self._pop(entry), topic_code(entry.id), type(entry) is ExtendedRecord
@@ -264,11 +313,13 @@ class Tables:
         return stub.seq
 
 
-def _kinds(record: Record) -> tuple[Kind, ...]:
+def _kinds(record: Record) -> tuple[_Kind, ...]:
     """Return the kinds of a record. They may be too many, as the label is not parsed."""
     if not record.raw:
         return ("tombstone",)
     if not record.label:
         return ()
-    kinds: tuple[Kind, ...] = ("file",) if FILE_TYPE in record.label else ()
+    kinds: tuple[_Kind, ...] = ("file",) if FILE_TYPE in record.label else ()
+    if ends_check(record):
+        kinds += ("ended",)
     return (*kinds, "series") if has_series(record) else kinds

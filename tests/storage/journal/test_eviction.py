@@ -111,6 +111,42 @@ def test_it_answers_like_the_store_in_memory(seed, monkeypatch):
         assert store.take_lost() == []
 
 
+@pytest.mark.parametrize("backwards", [False, True])
+@pytest.mark.parametrize(
+    "prefixes", [("alerts",), ("order-17",), ("r",), ("é",), ("order-2", "order-29", "home/"), ("", "x")]
+)
+def test_a_prefix_without_a_slash_reads_only_its_own_rows(tmp_path, monkeypatch, prefixes, backwards):
+    monkeypatch.setattr("storage.memory.tables.SEGMENT_STUBS_MAX", 30)
+    monkeypatch.setattr("storage.memory.stubs.SEGMENT_STUBS_MAX", 30)
+    ids = ["alerts", "alert", "alerts/1", "éééééé", "home/1", "r", *(f"order-{n}" for n in range(200))]
+    random.Random(1).shuffle(ids)
+    records = [make_record(n, id=id) for n, id in enumerate([*ids, "alerts-of-today", "last"])]
+    brief = [make_record(n, id=f"brief-{n}", label="ttl: 10\n") for n in range(len(records))]
+    with closing(open_journal(tmp_path, limits=NO_MEMORY)) as store:
+        add(store, *itertools.chain(*zip(records, brief, strict=True)))
+        evict(store)
+        now = T0 + 20_000
+        assert store.expire(now, 1_000) == brief
+        wanted = [record for record in records if record.id.startswith(prefixes)]
+        found = in_slices(store, now, backwards, 0, prefixes=prefixes)
+        assert [record for _, record in found] == (wanted[::-1] if backwards else wanted)
+        alarm = make_record(0, id="down", label="tags: node-down\n")
+        add(store, alarm)
+        evict(store)
+        forwarded = in_slices(store, now, False, 0, disk_prefixes=prefixes)
+        assert [record for _, record in forwarded] == [*wanted, alarm]
+
+
+def test_a_long_search_for_a_prefix_comes_in_slices(tmp_path, monkeypatch):
+    monkeypatch.setattr("storage.memory.tables.SEGMENT_STUBS_MAX", 5)
+    monkeypatch.setattr("storage.memory.stubs.SEGMENT_STUBS_MAX", 5)
+    monkeypatch.setattr("storage.memory.packed_search.SEARCHES_MAX", 4)
+    create_journal(tmp_path / "journal.sqlite", RECORDS)
+    with closing(open_journal(tmp_path, limits=NO_MEMORY)) as store:
+        found = in_slices(store, T0, False, 0, prefixes=("none",))
+    assert [seq for seq, _ in found] == [21, 41, 61, 81]
+
+
 def test_a_start_keeps_the_newest_records_and_the_alarms_in_memory(tmp_path, monkeypatch):
     for module in ("restore", "store"):
         monkeypatch.setattr(f"storage.journal.{module}.READ_ROWS", 10)
