@@ -2,15 +2,15 @@
 
 There is no queue per client. A `Feed` is a position in the store's arrival order, so a slow client misses
 only the records that expire meanwhile. Events that the store does not hold (notices) come from one bounded
-buffer. A feed advances by chunks, each one write; clients with equal position, prefix and encoding share the
-encoded chunk through the `ChunkCache`.
+buffer. A feed advances by chunks, each one write; clients with equal position, selection and encoding share
+the encoded chunk through the `ChunkCache`.
 """
 
 import math
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
-from itertools import islice
+from functools import partial
 from typing import NamedTuple
 
 from cachetools import LRUCache
@@ -24,30 +24,27 @@ from api.feeds.cursor import START_DIGITS, UNTIL_READY, Position, make_cursor
 from api.feeds.encodings import (
     CheckpointEvent,
     Encoding,
-    ExpiredEvent,
     FeedEvent,
     PeerEvent,
     RecordEvent,
     ResetEvent,
     RetractedEvent,
     SkippedEvent,
-    SupersededEvent,
     record_event,
 )
+from api.feeds.names import belongs_to
+from api.feeds.notices import Notice, Notices
 from api.feeds.watches import Watch
-from eventbus import Event, PeerDown, PeerUp, RecordExpired, RecordSuperseded
 from node.core import Core, StoreUnreadable
 from validator import Record
-from validator.series import covers_name, ending_of, is_readable, name_in, name_of
+from validator.name_filter import NameFilter
+from validator.series import covers_name, ending_of, is_readable, name_in
 
 # About 1 ms of encoding before other tasks run.
 CHUNK_RECORDS = 250
 
 # A client must accept 64 KiB within the write timeout, so a chunk should not be much larger.
 FEED_CHUNK_BYTES = 64 * 1024
-
-# Under 1 MB, and sixteen sweeps of at most 250 expired records each.
-NOTICES_MAX = 4096
 
 # The largest chunk must fit, or each client needs its own copy: 64 KiB plus a record of 1 MiB, which JSON can
 # make six times as long. More would help only clients far behind the others; 45 clients stayed close together
@@ -65,13 +62,6 @@ SOURCES_MAX = 4096
 
 # A floor from this time on has 13 digits. The blank for a shorter one could occur in a record by chance.
 SHARED_FLOOR_MS_MIN = 10**12
-
-
-class Notice(NamedTuple):
-    """An event that the store does not hold, and the name of the record that has gone."""
-
-    event: ExpiredEvent | SupersededEvent | PeerEvent
-    name: str = ""
 
 
 # An id prefix, or several of which one must match.
@@ -111,6 +101,7 @@ class Chunk(Struct, frozen=True, gc=False):
         position: the client's, after this write.
         valid_until_ms: until when the chunk may be served from the cache, in Unix milliseconds.
         oldest_ms: the earliest time stamp of its records and tombstones.
+        id, name: those of its record, if that is its only event.
     """
 
     data: bytes
@@ -118,9 +109,11 @@ class Chunk(Struct, frozen=True, gc=False):
     records: int
     valid_until_ms: int
     oldest_ms: int = 0
+    id: str = ""
+    name: str = ""
 
 
-_Key = tuple[FeedPosition, Prefix, Encoding]
+_Key = tuple[FeedPosition, Prefix, Encoding, NameFilter | None]
 
 
 class ReplayStep(NamedTuple):
@@ -128,30 +121,6 @@ class ReplayStep(NamedTuple):
 
     events: list[FeedEvent]
     seq: int | None
-
-
-class Notices:
-    """The latest notices, numbered consecutively."""
-
-    def __init__(self, notices_max: int = NOTICES_MAX) -> None:
-        self._kept: deque[Notice] = deque(maxlen=notices_max)  # never a record: its text may be large
-        self.newest = 0
-
-    def add(self, events: Iterable[Event]) -> None:
-        for event in events:
-            notice = _notice(event)
-            if notice is not None:
-                self._kept.append(notice)
-                self.newest += 1
-
-    def after(self, number: int, count_max: int) -> tuple[list[Notice], int, int]:
-        """Return the notices after `number`, how many were lost before them, and the next `number`."""
-        if number == self.newest:
-            return [], 0, number
-        oldest = self.newest - len(self._kept)
-        start = max(number, oldest)
-        found = list(islice(self._kept, start - oldest, start - oldest + count_max))
-        return found, start - number, start + len(found)
 
 
 class ChunkCache:
@@ -192,29 +161,38 @@ class ChunkCache:
         number, peer = self._sources[-1 - back]
         return (peer or "here") if number == seq else ""
 
-    def after(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:
+    def after(
+        self, position: FeedPosition, prefix: Prefix, encoding: Encoding, names: NameFilter | None
+    ) -> Chunk | None:
         """Return the chunk after `position`, or None if nothing is new."""
         if not self.is_shared or position.skips:  # they can be many, and the cache does not count its keys
-            return self._make(position, prefix, encoding)
-        key = position, prefix, encoding
+            return self._make(position, prefix, encoding, names)
+        if names and len(names.names) > 1 and position.seq + 1 == self.newest_seq:
+            # Feeds may have one name in common, and differ in others. They share the chunk of a new record.
+            chunk = self.after(position, prefix, encoding, None)
+            if chunk is not None and names.selects(chunk.id, chunk.name):
+                return chunk
+        key = position, prefix, encoding, names
         chunk = self._last[1] if self._last is not None and self._last[0] == key else self._kept.get(key)
         if chunk is not None and self._node.wall_ms() < chunk.valid_until_ms:
             return chunk
-        chunk = self._make(position, prefix, encoding)
+        chunk = self._make(position, prefix, encoding, names)
         # The cache does not count its keys, and ntfy clients can make them long.
-        if chunk is not None and len(str(prefix)) + len(str(encoding)) <= KEY_CHARS_MAX:
+        if chunk is not None and len(str(prefix)) + len(str(encoding)) + len(str(names)) <= KEY_CHARS_MAX:
             self._kept[key] = chunk
             self._last = key, chunk
         return chunk
 
-    def after_floor(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:
+    def after_floor(
+        self, position: FeedPosition, prefix: Prefix, encoding: Encoding, names: NameFilter | None
+    ) -> Chunk | None:
         """Like `after`, for a feed that has caught up and has a floor.
 
         Each such feed has another floor, but it rarely excludes a new record. So they can share one chunk.
         """
-        chunk = self.after(replace(position, floor_ms=0), prefix, encoding)
+        chunk = self.after(replace(position, floor_ms=0), prefix, encoding, names)
         if chunk is None or chunk.oldest_ms < position.floor_ms:
-            return self.after(position, prefix, encoding)
+            return self.after(position, prefix, encoding, names)
         return replace(chunk, position=replace(chunk.position, floor_ms=position.floor_ms))
 
     def clear(self) -> None:
@@ -225,7 +203,9 @@ class ChunkCache:
     def cursor(self, position: FeedPosition, start_ms: int = 0) -> str:
         return make_cursor(self._node.boot, position.seq, position.floor_ms, start_ms)
 
-    def _arrivals(self, position: FeedPosition, prefix: Prefix) -> list[tuple[int, Record | None]]:
+    def _arrivals(
+        self, position: FeedPosition, prefix: Prefix, names: NameFilter | None
+    ) -> list[tuple[int, Record | None]]:
         """Return the candidates for a chunk. The last chunk reaches the newest record of any topic."""
         node = self._node
         seq, floor_ms = position.seq, 0 if position.floor_until else position.floor_ms
@@ -234,9 +214,8 @@ class ChunkCache:
             records = node.reader.by_seqs(picks, node.wall_ms(), FEED_CHUNK_BYTES) if picks else []
             found = list(zip(picks, records, strict=False))
             return found if len(found) < len(picks) else [*found, (position.picks_until, None)]
-        arrived = node.arrivals(
-            seq, CHUNK_RECORDS, tombstones=True, prefix=prefix, floor_ms=floor_ms, bytes_max=FEED_CHUNK_BYTES
-        )
+        read = partial(node.arrivals, tombstones=True, prefix=prefix, names=names, floor_ms=floor_ms)
+        arrived = read(seq, CHUNK_RECORDS, bytes_max=FEED_CHUNK_BYTES)
         last_seq = arrived[-1][0] if arrived else seq
         if len(arrived) == CHUNK_RECORDS or last_seq >= self.newest_seq:
             return arrived
@@ -244,13 +223,14 @@ class ChunkCache:
             return [(self.newest_seq, None)]
         # A read from the disk may have stopped early. If the next record is unreadable, the next chunk fails.
         with suppress(StoreUnreadable):
-            following = node.arrivals(last_seq, 1, tombstones=True, prefix=prefix, floor_ms=floor_ms)
-            arrived += following or [(self.newest_seq, None)]
+            arrived += read(last_seq, 1) or [(self.newest_seq, None)]
         return arrived
 
-    def _make(self, position: FeedPosition, prefix: Prefix, encoding: Encoding) -> Chunk | None:
+    def _make(
+        self, position: FeedPosition, prefix: Prefix, encoding: Encoding, names: NameFilter | None
+    ) -> Chunk | None:
         node, floor_ms, quiet_until = self._node, position.floor_ms, position.quiet_until
-        arrived = self._arrivals(position, prefix)
+        arrived = self._arrivals(position, prefix, names)
         notices, lost, notice = self.notices.after(position.notice, CHUNK_RECORDS)
         if not arrived and not notices:
             return None
@@ -267,6 +247,8 @@ class ChunkCache:
             if record is None or not record.id.startswith(prefix) or seq in skips:
                 continue
             if position.readable and not may_read(node, record, position.readable):
+                continue
+            if names and not belongs_to(node, record, names):
                 continue
             time_stamp = record.time_stamp
             if time_stamp < floor_ms and not 0 < floor_until < seq:
@@ -293,7 +275,8 @@ class ChunkCache:
             cursor = f"{node.boot}.{seq}.{time}"
             if lost:
                 events.append(SkippedEvent(lost, cursor))
-            events += [replace(n.event, cursor=cursor) for n in notices if _is_wanted(n, prefix, position)]
+            wanted = [each.event for each in notices if _is_wanted(each, prefix, names, position)]
+            events += [replace(each, cursor=cursor) for each in wanted]
         if 0 < floor_until <= seq:
             floor_ms = floor_until = 0
         quiet_until = quiet_until if seq < quiet_until else 0
@@ -306,7 +289,7 @@ class ChunkCache:
             end = replace(end, skips=skips)
         if seq < position.picks_until:
             end = replace(end, picks=position.picks, picks_until=position.picks_until)
-        return Chunk(encoding.encode(events), end, records, valid_until_ms, oldest_ms)
+        return Chunk(encoding.encode(events), end, records, valid_until_ms, oldest_ms, *_id_and_name(events))
 
 
 class Feed:
@@ -314,6 +297,7 @@ class Feed:
 
     Attributes:
         readable: the prefixes that the client may read. `prefix` must lie within them.
+        names: narrows what `prefix` selects.
         sent_seq: where the last chunk with records has ended.
     """
 
@@ -325,9 +309,11 @@ class Feed:
         encoding: Encoding,
         *,
         readable: tuple[str, ...] = ALL,
+        names: NameFilter | None = None,
     ) -> None:
         self._chunks = chunks
         self.prefix = prefix
+        self.names = names
         self.readable = readable
         is_cut_in_name = any(each and not each.endswith("/") for each in readable)
         self.watch: Watch | None = None  # set by `Reader.attach`
@@ -403,9 +389,9 @@ class Feed:
             return None
         self._skip()
         if self._has_floor and self._has_caught_up and chunks.is_shared:
-            chunk = chunks.after_floor(self._position, self.prefix, self._encoding)
+            chunk = chunks.after_floor(self._position, self.prefix, self._encoding, self.names)
         else:
-            chunk = chunks.after(self._position, self.prefix, self._encoding)
+            chunk = chunks.after(self._position, self.prefix, self._encoding, self.names)
         if chunk is not None:
             if len(chunk.data) > bytes_max:
                 self.is_behind = True
@@ -453,27 +439,19 @@ def may_read(node: Core, record: Record, readable: tuple[str, ...]) -> bool:
     return note is None or covers_name(readable, record.id, name_in(record.id, note.series))
 
 
-def _notice(event: Event) -> Notice | None:
-    # `ChunkCache._make` fills in the cursor.
-    if isinstance(event, PeerUp):
-        return Notice(PeerEvent(event.peer, event.name, "up", ""))
-    if isinstance(event, PeerDown):
-        return Notice(PeerEvent(event.peer, event.name, "down", "", event.reason))
-    if isinstance(event, RecordExpired):
-        record = event.record
-        return Notice(ExpiredEvent(record.id, record.digest.hex(), record.time_stamp, ""), name_of(record))
-    if isinstance(event, RecordSuperseded):
-        winner, loser = event.winner, event.loser
-        superseded = SupersededEvent(winner.id, winner.digest.hex(), loser.digest.hex(), "")
-        # Only a client that may read the loser has a copy to delete. The winner comes as a record.
-        return Notice(superseded, name_of(loser))
-    return None
+def _id_and_name(events: list[FeedEvent]) -> tuple[str, str]:
+    """Return `Chunk.id` and `Chunk.name`."""
+    if len(events) == 1 and isinstance(event := events[0], RecordEvent):
+        return event.id, name_in(event.id, event.attributes.get("series", ""))
+    return "", ""
 
 
-def _is_wanted(notice: Notice, prefix: Prefix, position: FeedPosition) -> bool:
+def _is_wanted(notice: Notice, prefix: Prefix, names: NameFilter | None, position: FeedPosition) -> bool:
     event = notice.event
     if isinstance(event, PeerEvent):
         return not position.hides_peers
     if position.readable and not covers_name(position.readable, event.id, notice.name):
+        return False
+    if names and not names.selects(event.id, notice.name, ends_check=notice.ends_check):
         return False
     return event.id.startswith(prefix)

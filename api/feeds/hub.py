@@ -42,6 +42,7 @@ from eventbus.log import Logger
 from node.admission import RUN_AHEAD_MS_MAX
 from node.core import Core, StoreUnreadable
 from validator import Record
+from validator.name_filter import NameFilter
 
 # Each woken reader adds this to the pause between deliveries, so more readers get larger batches and need
 # no more CPU.
@@ -63,7 +64,7 @@ LATEST_RECORDS: Final = 64
 
 FEED_KINDS: Final = ("sse", "ndjson", "poll", "ws", "raw", "publish", "ntfy", "redis")
 
-# Topics, prefixes, channels and patterns of all readers. Each takes up to 1 KB.
+# Topics, prefixes, names, channels and patterns of all readers. Each takes up to 1 KB.
 PREFIXES_MAX: Final = 200_000
 
 SOURCE_NAMES_MAX: Final = 1000
@@ -148,7 +149,7 @@ class Feeds:
             if self.due:
                 self._pacer.notify()
 
-    def open(self, kind: str, address: str, prefix_count: int = 1) -> Reader:
+    def open(self, kind: str, address: str, prefix_count: int = 1, names: NameFilter | None = None) -> Reader:
         """Register a reader, which the caller must close. Raises Problem at a limit or at shutdown."""
         if self.closing:
             raise Problem("busy", "the node is stopping; use another node", _RETRY_LATER)
@@ -163,7 +164,7 @@ class Feeds:
                 raise Problem(
                     "busy", f"{count} feeds are open {where}, which is the maximum; try later", _RETRY_LATER
                 )
-        self.check_prefixes(prefix_count, address)
+        self.check_prefixes(prefix_count + len(names.names if names else ()), address)
         if (slot := CURRENT_SLOT.get(None)) is not None:
             slot.subscribe(address, self.limits.feeds_max, per_address_max)
         reader = Reader(self, kind, address)
@@ -211,26 +212,38 @@ class Feeds:
         """See `ChunkCache.source`."""
         return self._chunks.source(seq)
 
-    def require_readable(self, start: Position, prefix: Prefix) -> None:
+    def require_readable(self, start: Position, prefix: Prefix, names: NameFilter | None = None) -> None:
         """Raise StoreUnreadable if a feed would break off at once. Call this before its response begins."""
         # The readers of a dead node arrive together, and most need none of the oldest records.
         if start.reset and not self.node.reader.trouble:
             return
         self.node.arrivals(
-            start.after_seq, CHUNK_RECORDS, prefix=prefix, floor_ms=start.floor_ms, bytes_max=FEED_CHUNK_BYTES
+            start.after_seq,
+            CHUNK_RECORDS,
+            prefix=prefix,
+            names=names,
+            floor_ms=start.floor_ms,
+            bytes_max=FEED_CHUNK_BYTES,
         )
 
-    def follow(self, start: Position, prefix: Prefix, encoding: Encoding, checkpoint: str = "") -> Feed:
+    def follow(
+        self,
+        start: Position,
+        prefix: Prefix,
+        encoding: Encoding,
+        checkpoint: str = "",
+        names: NameFilter | None = None,
+    ) -> Feed:
         """Follow the part of `prefix` that the current request, if there is one, may read.
 
         With any `checkpoint`, the feed also sends checkpoints. The caller must then attach it to a reader.
         """
         grant = CURRENT_GRANT.get(None)
         if grant is None or grant.reads_everything:
-            feed = Feed(self._chunks, start, prefix, encoding)
+            feed = Feed(self._chunks, start, prefix, encoding, names=names)
         else:
             allowed = grant.narrow([prefix] if isinstance(prefix, str) else prefix)
-            feed = Feed(self._chunks, start, allowed, encoding, readable=grant.read)
+            feed = Feed(self._chunks, start, allowed, encoding, readable=grant.read, names=names)
         if checkpoint:
             self.checkpoints.add(feed, start, checkpoint)
             self._checkpoints_wanted.notify()

@@ -23,6 +23,7 @@ from api.feeds.watches import Watch, WatchIndex
 from api.http.exchange import SendNow
 from api.http.outgoing import SMALL_BYTES_MAX, Outgoing
 from eventbus import Wakeup
+from validator.name_filter import NameFilter
 
 # The other kinds send records only.
 KINDS_WITH_NOTICES: Final = ("sse", "ndjson", "ws")
@@ -74,11 +75,11 @@ class Reader:
         self._watches: list[Watch] = []
         self._held_bytes = 0
 
-    def watch(self, prefix: Prefix) -> Watch:
-        """Wake this reader for the ids that begin with `prefix`, until `unwatch` or `close`."""
+    def watch(self, prefix: Prefix, names: NameFilter | None = None) -> Watch:
+        """Wake this reader for the records that match `prefix` and `names`, until `unwatch` or `close`."""
         wants_notices = self.kind in KINDS_WITH_NOTICES
         watch = Watch(self.feeds.watches, self._mark_due, self.address, wants_notices=wants_notices)
-        watch.select([prefix] if isinstance(prefix, str) else prefix)
+        watch.select([prefix] if isinstance(prefix, str) else prefix, names.names if names else ())
         self._watches.append(watch)
         return watch
 
@@ -90,7 +91,7 @@ class Reader:
     def attach(self, feed: Feed) -> None:
         """Send this feed to the client, until `detach` or `close`. A second call does nothing."""
         if feed not in self.attached:
-            feed.watch = self.watch(feed.prefix)
+            feed.watch = self.watch(feed.prefix, feed.names)
             self.attached.append(feed)
 
     def detach(self, feed: Feed) -> None:

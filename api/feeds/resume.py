@@ -17,10 +17,12 @@ from api.feeds.checkpoint import Checkpoint, Span, Survey, read_checkpoint
 from api.feeds.cursor import Position, make_cursor
 from api.feeds.encodings import FeedEvent, ResetEvent, RetractedEvent, record_event
 from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES, ChunkCache, Feed, ReplayStep, may_read
+from api.feeds.names import belongs_to
 from node.admission import is_reserved
 from node.core import Core
 from node.data.saved_secret import saved_secret
 from validator import Record, key_bound
+from validator.name_filter import NameFilter
 
 CHECKPOINT_EVERY_S: Final = 2.0
 
@@ -60,13 +62,16 @@ class Checkpoints:
     def add(self, feed: Feed, start: Position, text: str) -> None:
         """Serve a new feed until `discard`. If its cursor is foreign, resume at the checkpoint `text`."""
         prefixes = [feed.prefix] if isinstance(feed.prefix, str) else feed.prefix
+        # The names are no part of the scope, or nodes that ignore them would refuse the checkpoint.
         scope = msgspec.json.encode([prefixes, feed.readable, start.floor_ms or start.start_ms])
         self._subscribers[feed] = _Subscriber(scope)
         if start.reset and (theirs := read_checkpoint(text, self._secrets(feed), scope)):
             survey = self._surveys.get(theirs.span)
             if survey is None:
                 survey = self._surveys[theirs.span] = Survey(self._node, theirs.span)
-            replay = Replay(self._node, self._chunks, tuple(prefixes), feed.readable, start, survey)
+            replay = Replay(
+                self._node, self._chunks, tuple(prefixes), feed.readable, start, survey, feed.names
+            )
             feed.begin_with(replay.steps(theirs), start.foreign_cursor)
 
     def discard(self, feed: Feed) -> None:
@@ -120,6 +125,7 @@ class Replay:
     readable: tuple[str, ...]
     start: Position
     survey: Survey
+    names: NameFilter | None
 
     def steps(self, theirs: Checkpoint) -> Iterator[ReplayStep]:
         while not self.survey.is_done:
@@ -178,12 +184,15 @@ class Replay:
             CHUNK_RECORDS,
             tombstones=True,
             prefix=self.prefixes,
+            names=self.names,
             floor_ms=self.survey.span.cutoff_ms,
             bytes_max=FEED_CHUNK_BYTES,
         )
         return [entry for entry in arrived if entry[0] <= self.survey.newest_seq]
 
     def _is_wanted(self, record: Record) -> bool:
+        if self.names and not belongs_to(self.node, record, self.names):
+            return False
         is_selected = record.id.startswith(self.prefixes) and record.time_stamp >= self.start.floor_ms
         return is_selected and may_read(self.node, record, self.readable) and not is_reserved(record)
 

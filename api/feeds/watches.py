@@ -2,25 +2,33 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Final, Literal
 
 from api.access.counter import AddressCounter
 from eventbus import Event, RecordExpired, RecordRetracted, RecordStored, RecordSuperseded
+from validator import Record
+from validator.name_filter import ends_check
+from validator.series import name_of
 
 # The last record and the last notice, by number.
 Place = tuple[int, int]
 
 _NOWHERE: Final[Place] = 0, 0
 
+# How watches were found for an event. "prefix" passes over those with names, and "nameless" does not.
+_Way = Literal["name", "prefix", "nameless"]
+
 
 class Watch:
     """One feed's interest in id prefixes, and optionally in notices.
+
+    With `names`, its prefixes count only for events that a name cannot find, such as retractions.
 
     A watch rests from when its feed has read everything until an event concerns it. The feed may skip all
     that happened meanwhile.
     """
 
-    __slots__ = ("_index", "_passed", "address", "prefixes", "wake", "wants_notices")
+    __slots__ = ("_index", "_passed", "address", "names", "prefixes", "wake", "wants_notices")
 
     def __init__(
         self, index: "WatchIndex", wake: Callable[[], None], address: str, *, wants_notices: bool
@@ -29,6 +37,7 @@ class Watch:
         self.wake = wake
         self.wants_notices = wants_notices
         self.prefixes: tuple[str, ...] = ()
+        self.names: tuple[str, ...] = ()
         self._index = index
         self._passed: Place | None = _NOWHERE  # None while it rests
 
@@ -49,25 +58,28 @@ class Watch:
         self._passed = self._passed or before
         self.wake()
 
-    def select(self, prefixes: Iterable[str]) -> None:
-        """Replace the prefixes. With none, the watch is out of the index."""
+    def select(self, prefixes: Iterable[str], names: Iterable[str] = ()) -> None:
+        """Replace the prefixes and the names. With none, the watch is out of the index."""
+        old_names, self.names = self.names, tuple(names)
+        self._index.update_names(self, old_names, self.names)
         old, new = set(self.prefixes), set(prefixes)
         self.prefixes = tuple(new)
         self._index.update(self, old - new, new - old)
 
 
 class WatchIndex:
-    """Watches by prefix. `newest` must not yet count the events that are passed to `match`."""
+    """Watches by prefix and name. `newest` must not yet count the events that are passed to `match`."""
 
     def __init__(self, newest: Callable[[], Place], pairs: AddressCounter) -> None:
         self.newest = newest
-        self._pairs = pairs  # of watch and prefix
+        self._pairs = pairs  # of watch and prefix or name
         self._by_prefix: dict[str, list[Watch]] = {}
+        self._by_name: dict[str, list[Watch]] = {}
         # The lengths of the prefixes under each topic, which are all that an id must be cut to.
         self._lengths: dict[str, Counter[int]] = {}
         self._want_peers: set[Watch] = set()
-        # A burst visits the watches of a prefix once, not once for each record.
-        self._already_hit: set[tuple[str, bool]] = set()
+        # A burst visits the watches of a prefix or name once, not once for each record.
+        self._already_hit: set[tuple[str, bool, _Way]] = set()
 
     @property
     def size(self) -> int:
@@ -96,34 +108,57 @@ class WatchIndex:
         else:
             self._want_peers.discard(watch)
 
+    def update_names(self, watch: Watch, old: tuple[str, ...], new: tuple[str, ...]) -> None:
+        self._pairs.change(watch.address, len(new) - len(old))
+        for name in old:
+            self._by_name[name].remove(watch)
+            if not self._by_name[name]:
+                del self._by_name[name]
+        for name in new:
+            self._by_name.setdefault(name, []).append(watch)
+
     def match(self, events: Iterable[Event]) -> bool:
         """Wake the watches that the events concern. Return whether there may be any."""
         before, found = self.newest(), False
         for event in events:
             if isinstance(event, RecordStored | RecordExpired):
-                found |= self._match(event.record.id, isinstance(event, RecordExpired), before)
+                found |= self._match(event.record, isinstance(event, RecordExpired), before)
             elif isinstance(event, RecordRetracted):
-                found |= self._match(event.tombstone.id, False, before)
+                found |= self._match(event.tombstone, False, before)
             elif isinstance(event, RecordSuperseded):
-                found |= self._match(event.winner.id, False, before)
+                found |= self._match(event.loser, False, before)
             else:
                 for watch in self._want_peers:
                     watch.hit(before)
                     found = True
         return found
 
-    def _match(self, id: str, is_notice: bool, before: Place) -> bool:
-        found = False
+    def _match(self, record: Record, is_notice: bool, before: Place) -> bool:
+        id, found = record.id, False
+        way: _Way = "prefix"
+        if self._by_name:
+            if record.is_tombstone or ends_check(record):
+                way = "nameless"
+            elif watches := self._by_name.get(name := name_of(record)):
+                found = True
+                self._hit(watches, name, is_notice, "name", before)
         for topic in ("", _topic(id)):
             for length in self._lengths.get(topic, ()):
                 if watches := self._by_prefix.get(prefix := id[:length]):
                     found = True
-                    if (prefix, is_notice) not in self._already_hit:
-                        self._already_hit.add((prefix, is_notice))
-                        for watch in watches:
-                            if watch.wants_notices or not is_notice:
-                                watch.hit(before)
+                    self._hit(watches, prefix, is_notice, way, before)
         return found
+
+    def _hit(self, watches: list[Watch], key: str, is_notice: bool, way: _Way, before: Place) -> None:
+        """Wake the watches of the prefix or name `key`, unless an equal event has just done so."""
+        if (key, is_notice, way) in self._already_hit:
+            return
+        self._already_hit.add((key, is_notice, way))
+        if way == "prefix":
+            watches = [watch for watch in watches if not watch.names]
+        for watch in watches:
+            if watch.wants_notices or not is_notice:
+                watch.hit(before)
 
 
 def _topic(text: str) -> str:

@@ -17,6 +17,7 @@ from api.errors import Problem
 from api.feeds.cursor import BEFORE_PARAMETER, SINCE_PARAMETER, Position, make_cursor
 from api.feeds.encodings import RecordView, record_view
 from api.feeds.hub import Feeds
+from api.feeds.names import NAME_PARAMETER, requested_names
 from api.http.body import ListResponse, watching
 from api.http.held_answer import current_answer, no_room
 from api.http.outgoing import SMALL_BYTES_MAX
@@ -105,7 +106,7 @@ _list = operation(
     ResponseDoc(200, "A page, or one `RecordView` on each line.", {JSON: PageView, NDJSON: TEXT}, LISTED),
     NOT_MODIFIED,
     problems=("catching-up",),
-    parameters=(*LIST_PARAMETERS, _NEWEST, _LOOSE, PREFER),
+    parameters=(*LIST_PARAMETERS, _NEWEST, _LOOSE, PREFER, NAME_PARAMETER),
     example="curl '{node}/v1/records?search=hello&before=now&limit=20'",
 )
 
@@ -136,6 +137,8 @@ async def answer_list(feeds: Feeds, lock: trio.Lock, of: ListKind) -> Response:
     query = Query(request.query_string)
     limit = parse_limit(query.get("limit"), *_LIMITS[kind])
     selection = replace(_selection(feeds, query, tombstones=kind == JSON), only_files=of.only_files)
+    if not of.only_files:
+        selection = replace(selection, names=requested_names(query))
     listing = Listing(feeds, selection, lock, of)
     wait = query.get("wait")
     wait_s = parse_wait_s("wait", wait) if wait else 0.0
@@ -270,8 +273,9 @@ class Listing:
         self._held.outgoing, self._held.free_bytes = self._feeds.outgoing, SMALL_BYTES_MAX
         if await self._skip():
             return
-        reader = self._feeds.open("poll", self._held.address, len(self.selection.prefixes))
-        reader.watch(self.selection.prefixes)
+        prefixes, names = self.selection.prefixes, self.selection.names
+        reader = self._feeds.open("poll", self._held.address, len(prefixes), names)
+        reader.watch(prefixes, names)
         reader.notify()  # a record may have come while `_skip` let other tasks run
         with closing(reader), trio.move_on_at(self._poll_end_s):
             async with watching(self._scope, end):

@@ -14,10 +14,12 @@ import trio
 from api.access.grant import ALL, Prefixes, minimal
 from api.feeds.backlog import Backlog
 from api.feeds.cursor import Position
+from api.feeds.names import belongs_to
 from api.routes.search import PIECE_CHARS, Search
 from node.core import Core
 from validator import Record
 from validator.manifest import manifest_of
+from validator.name_filter import NameFilter
 from validator.series import ending_of, is_readable, name_of
 
 PIECE_RECORDS = 500
@@ -47,6 +49,7 @@ class Selection:
         only_newest: leave out the values that are not current. `prefixes` then also match names.
         backlog: needed to apply `position.start_ms`.
         readable: all that the client may read.
+        names: narrows what `prefixes` select.
         is_loose: use the loose rule of `Search`. `prefixes` then also match names.
     """
 
@@ -58,6 +61,7 @@ class Selection:
     backlog: Backlog | None = None
     only_newest: bool = False
     readable: Prefixes = ALL
+    names: NameFilter | None = None
     is_loose: bool = False
 
     @property
@@ -110,6 +114,8 @@ class Selection:
             id_matches = record.id.startswith(prefixes) and is_readable(record, self.readable)
             if not (id_matches or self._name_matches(record, prefixes)):
                 continue
+            if self.names and not belongs_to(node, record, self.names):
+                continue
             if floor_ms and record.time_stamp < floor_ms:
                 continue
             if (
@@ -150,6 +156,7 @@ class Selection:
             backwards=backwards,
             tombstones=self.tombstones,
             prefix=prefixes,
+            names=self.names,
             kinds=kinds,
             floor_ms=self.position.floor_ms,
             bytes_max=PIECE_CHARS,

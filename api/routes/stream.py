@@ -12,6 +12,7 @@ from api.feeds.cursor import SINCE_PARAMETER
 from api.feeds.encodings import FeedEvent, KeepAliveEvent, NdjsonEncoding, SseEncoding
 from api.feeds.feed import Feed
 from api.feeds.hub import Feeds, Reader
+from api.feeds.names import NAME_PARAMETER, requested_names
 from api.feeds.reader import KeepAlive
 from api.http.body import Live, LiveResponse, client_address
 from api.http.exchange import SendNow
@@ -52,7 +53,15 @@ _stream = operation(
         {SSE: SSE_EVENT, NDJSON: FeedEvent},
     ),
     problems=("catching-up",),
-    parameters=(SINCE_PARAMETER, PREFIX_OF_IDS, _CHECKPOINT, _KEEP_ALIVE, AUTH_PARAMETER, _LAST_EVENT_ID),
+    parameters=(
+        SINCE_PARAMETER,
+        PREFIX_OF_IDS,
+        _CHECKPOINT,
+        _KEEP_ALIVE,
+        AUTH_PARAMETER,
+        _LAST_EVENT_ID,
+        NAME_PARAMETER,
+    ),
     server_messages=(FeedEvent,),
     example="curl -N '{node}/v1/stream?since=10m'",
 )
@@ -77,14 +86,15 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
         wants_ndjson = request.accept_mimetypes.best_match([SSE, NDJSON]) == NDJSON
         address = client_address(request.scope)
         prefixes = current_grant().require_narrowed(query.prefixes())
+        names = requested_names(query)
         interval_s, checkpoint = _interval_s(query.get("keepalive")), query.get("checkpoint", "")
         await require_comparable(feeds.node, position, checkpoint)
-        feeds.require_readable(position, prefixes)
+        feeds.require_readable(position, prefixes, names)
 
         def begin(send_now: SendNow) -> Live:
-            reader = feeds.open("ndjson" if wants_ndjson else "sse", address, len(prefixes))
+            reader = feeds.open("ndjson" if wants_ndjson else "sse", address, len(prefixes), names)
             encoding = NdjsonEncoding() if wants_ndjson else SseEncoding()
-            feed = feeds.follow(position, prefixes, encoding, checkpoint)
+            feed = feeds.follow(position, prefixes, encoding, checkpoint, names)
             reader.attach(feed)
             keep_alive = _keep_alive(feeds, feed, encoding, interval_s)
 

@@ -61,6 +61,15 @@ async def test_another_node_sends_only_what_the_reader_lacks():
         assert f": keep-alive\nid: {cursor}\n".encode() in events
 
 
+async def test_a_checkpoint_that_was_made_without_names_replays_only_the_names():
+    async with live() as first, live() as second:
+        last = await read_and_leave(first, second)
+        for name in ("a/late", "a/new"):
+            target = f"?since={last['cursor']}&prefix=a/&name={name}&checkpoint={last['checkpoint']}"
+            reset, record, renewed = await (await second.stream(target)).events(3)
+            assert (reset["partial"], record["id"], renewed["event"]) == (True, name, "checkpoint")
+
+
 async def test_a_checkpoint_ignores_the_order_and_the_overlaps_of_prefixes():
     async with live() as first, live() as second:
         last = await read_and_leave(first, second, "prefix=a/&prefix=b/")

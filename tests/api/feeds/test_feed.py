@@ -19,13 +19,12 @@ from api.feeds.feed import (
     CHUNK_OVERHEAD_BYTES,
     CHUNK_RECORDS,
     FEED_CHUNK_BYTES,
-    NOTICES_MAX,
     SOURCES_MAX,
     ChunkCache,
     Feed,
-    Notices,
 )
 from api.feeds.hub import Feeds
+from api.feeds.notices import NOTICES_MAX, Notices
 from api.websockets.json_socket import NAME_CHARS_MAX
 from cluster.protocol.messages import WireRecord
 from eventbus import PeerUp, RecordExpired, RecordSuperseded

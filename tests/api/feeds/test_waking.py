@@ -13,7 +13,7 @@ from api.apps.redis.session import RedisSession
 from api.errors import Problem
 from api.feeds import hub
 from api.feeds.encodings import NdjsonEncoding
-from api.feeds.feed import NOTICES_MAX
+from api.feeds.notices import NOTICES_MAX
 from api.http import outgoing
 from api.http.state import ClientSlot, ServerState
 from eventbus import RecordExpired

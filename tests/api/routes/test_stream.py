@@ -8,7 +8,7 @@ import trio
 from api import FeedLimits, HttpLimits
 from api.errors import Problem
 from api.feeds.cursor import make_cursor
-from api.feeds.feed import NOTICES_MAX
+from api.feeds.notices import NOTICES_MAX
 from eventbus import PeerDown, PeerUp, RecordExpired, RecordSuperseded
 from node.process.clock import system_wall_ms
 from tests.api.live import WebSocket, live, post
