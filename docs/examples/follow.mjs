@@ -21,6 +21,13 @@ const SKIP_MS = 30_000;
 const POSTS_AT_ONCE = 16;
 // In a burst, a node's time stamps run up to a second ahead of its clock. This covers a second of posts.
 const OWN_POSTS_KEPT = 2000;
+// A node takes this many prefixes in a request, and as many names.
+const ASKED_MAX = 32;
+// Of the prefixes and names in a URL. Common proxies take 8 KB, and a checkpoint must fit too.
+const QUERY_CHARS_MAX = 4000;
+const ID_BYTES_MAX = 256;
+// Of the part that makes the id of a value unique.
+const SUFFIX_BYTES_MAX = 32;
 
 // When a post last failed on each node. Later posts try that node last, and so do not wait for it again.
 const failedAt = new Map();
@@ -55,6 +62,8 @@ export class Refused extends Error {}
  * @param {string[]} nodes The URLs of the nodes, or of one load balancer.
  * @param {object} [options]
  * @param {string | readonly string[]} [options.prefix] Only records whose id begins with one of these.
+ * @param {string | readonly string[]} [options.names] The records of these values, files or checks. Beside
+ *     `prefix`, the loop gets the records of both.
  * @param {string} [options.since] `now` (the time of this call), `all`, or a duration such as `10m`.
  * @param {string} [options.token]
  * @param {AbortSignal} [options.signal] Ends the loop.
@@ -125,12 +134,12 @@ async function postToAny(nodes, id, headers, body) {
 /** Yield each selected record once. `earlierPosts` has the digests of our own posts before the call. */
 async function* records(nodes, options, calledAt, earlierPosts) {
   checkNodes(nodes);
-  const { prefix, since = "now", token, signal, onError = console.warn } = options;
-  const prefixes = prefixesOf(prefix);
+  const { since = "now", token, signal, onError = console.warn } = options;
+  const selection = new Selection(options.prefix, options.names);
   if (since !== "now") earlierPosts.clear();
   const seen = new Seen();
-  for await (const event of eventsOfAny(nodes, { prefixes, since, token, signal, onError }, calledAt)) {
-    if (!prefixes.some((each) => event.id?.startsWith(each))) continue;
+  for await (const event of eventsOfAny(nodes, { selection, since, token, signal, onError }, calledAt)) {
+    if (!selection.has(event)) continue;
     if (event.event === "record" && seen.add(event) && !earlierPosts.has(event.digest)) yield event;
     if (event.event === "retracted") await options.onRetracted?.(event.id);
   }
@@ -148,6 +157,7 @@ async function* eventsOfAny(nodes, options, calledAt) {
     try {
       if (isRelative(query.since)) query.since = yield* findStart(node, options, calledAt);
       for await (const event of stream(node, query, options)) {
+        if (lines === 0) await checkRights(node, options);
         // The first line proves nothing, as a node that is about to stop sends it too.
         if (++lines > 1) failures = 0;
         query.since = event.cursor;
@@ -172,6 +182,21 @@ async function* eventsOfAny(nodes, options, calledAt) {
     const pauseMs = Math.min(250 * rounds, 3000) * (0.5 + Math.random() / 2);
     await new Promise((resolve) => setTimeout(resolve, pauseMs));
   }
+}
+
+/** Throw `Refused` if the token would miss part of a selection with names. The node cannot always tell. */
+async function checkRights(node, { selection, token, signal, onError }) {
+  if (!selection.names.size) return;
+  let readable = [];
+  try {
+    for await (const session of get(node, "/v1/session", {}, "application/json", { token, signal })) {
+      readable = session.read ?? [];
+    }
+  } catch (error) {
+    // Early releases lack the route, and a proxy may hide it.
+    if (!(error instanceof Refused || signal?.aborted)) onError(node, error);
+  }
+  if (readable.length) selection.requireReadable(readable);
 }
 
 /** Return whether `since` is `now` or a duration, which a node would count from the request. */
@@ -215,7 +240,8 @@ function stream(node, query, options) {
 }
 
 /** Yield each line of a response, parsed as JSON. Throws if the node is silent for too long. */
-async function* get(node, path, query, accept, { prefixes, token, signal }) {
+async function* get(node, path, query, accept, options) {
+  const { selection, token, signal } = options;
   signal?.throwIfAborted();
   const connection = new AbortController();
   const abort = () => connection.abort();
@@ -228,10 +254,7 @@ async function* get(node, path, query, accept, { prefixes, token, signal }) {
   signal?.addEventListener("abort", abort);
   try {
     const parameters = new URLSearchParams(query);
-    // A node up to 0.8.0 reads only the first prefix. An empty one makes it send everything, and `records`
-    // filters. Later nodes ignore an empty prefix beside others.
-    if (prefixes.length > 1) parameters.append("prefix", "");
-    for (const prefix of prefixes) parameters.append("prefix", prefix);
+    for (const [key, value] of selection?.parameters ?? []) parameters.append(key, value);
     const url = urlOf(node, `${path}?${parameters}`);
     const headers = withToken({ accept }, token);
     const response = await inTime(fetch(url, { headers, cache: "no-store", signal: connection.signal }));
@@ -272,13 +295,6 @@ function checkNodes(nodes) {
   if (!Array.isArray(nodes) || !nodes.length) throw new TypeError("nodes must be an array of URLs");
 }
 
-/** @param {string | readonly string[]} [prefix] */
-function prefixesOf(prefix = "") {
-  const prefixes = typeof prefix === "object" ? [...prefix] : [prefix];
-  if (!prefixes.length) throw new TypeError("prefix is an empty array; leave it out to follow all records");
-  return prefixes.includes("") ? [""] : prefixes;
-}
-
 function queueOf(nodes) {
   const key = [...nodes].sort().join(" ");
   if (!queues.has(key)) queues.set(key, new PostQueue());
@@ -303,6 +319,105 @@ function errorOf(node, status, text) {
 function newId() {
   const [random] = crypto.getRandomValues(new BigUint64Array(1));
   return Date.now().toString(36).padStart(9, "0") + random.toString(36).padStart(13, "0");
+}
+
+/** The records of some prefixes and names. A node is asked for a superset, which `has` filters. */
+class Selection {
+  constructor(prefix, names) {
+    if (prefix === undefined && names === undefined) prefix = "";
+    this.prefixes = listOf(prefix);
+    this.names = new Set(listOf(names));
+    if (!this.prefixes.length && !this.names.size) {
+      const option = prefix ? "prefix" : "names";
+      throw new TypeError(`${option} is an empty array; leave it out to follow all records`);
+    }
+    if ([...this.names].some((name) => typeof name !== "string" || !name)) {
+      throw new TypeError("each name must be a string that is not empty");
+    }
+    // The ids of values need not begin with their name, but they lie in its folder.
+    this.folders = [...this.names].map((name) => folderOf(idUnder(name, "x".repeat(SUFFIX_BYTES_MAX))));
+    this.parameters = this.#askedPrefixes().map((each) => ["prefix", each]);
+    // Beside prefixes, a node would send only what matches both. A node up to 0.9.0 ignores `name`.
+    if (!this.prefixes.length && this.names.size <= ASKED_MAX) {
+      const withNames = [...this.parameters, ...[...this.names].map((name) => ["name", name])];
+      if (String(new URLSearchParams(withNames)).length <= QUERY_CHARS_MAX) this.parameters = withNames;
+    }
+  }
+
+  /** Return whether an event is selected. A retraction has no name, so its folder decides. */
+  has({ event, id, attributes }) {
+    if (id === undefined) return false;
+    if (startsWithAny(id, this.prefixes)) return true;
+    if (event === "retracted") return startsWithAny(id, this.folders);
+    if (this.names.has(nameOf(id, attributes?.series))) return true;
+    // The notice that a check has ended is no value of its name. Only its id tells which check it was.
+    if (!attributes?.tags?.split(",").includes("check-ended")) return false;
+    return [...this.names].some((name) => id === idUnder(name, suffixOf(id)));
+  }
+
+  requireReadable(readable) {
+    for (const prefix of this.prefixes) {
+      if (readable.some((own) => own.startsWith(prefix) || prefix.startsWith(own))) continue;
+      throw new Refused(`the token may not read '${prefix}'`);
+    }
+    for (const name of this.names) {
+      // Values of a name that ntfy could post to have ids such as `home/RANDOM`.
+      const ids = /^[-\w]{1,64}\/[-\w]{1,64}$/.test(name) ? folderOf(name) : idUnder(name, "");
+      if (startsWithAny(ids, readable)) continue;
+      throw new Refused(`to follow '${name}', the token must be allowed to read '${ids.replace(/~$/, "")}'`);
+    }
+  }
+
+  #askedPrefixes() {
+    const asked = [...new Set([...this.prefixes, ...this.folders])];
+    if (asked.includes("")) return [""];
+    if (asked.length > ASKED_MAX && this.prefixes.length <= ASKED_MAX) return [commonFolder(asked)];
+    // A node up to 0.8.0 reads only the first prefix, and an empty one makes it send everything. Later nodes
+    // ignore an empty prefix beside others.
+    return asked.length > 1 ? ["", ...asked] : asked;
+  }
+}
+
+/** Return the name of a record: its id, with the attribute `series` in place of the last part. */
+function nameOf(id, series) {
+  if (!series) return id;
+  // A name that cannot be written so stands whole in the attribute, percent-encoded after two slashes.
+  if (series.startsWith("//")) {
+    // Unlike `decodeURIComponent`, this parser does not throw for a stray percent sign.
+    const name = new URLSearchParams(`n=${series.slice(2).replace(/[+&]/g, encodeURIComponent)}`).get("n");
+    const isShort = new TextEncoder().encode(suffixOf(id)).length <= SUFFIX_BYTES_MAX;
+    if (name && isShort && id === idUnder(name, suffixOf(id))) return name;
+  }
+  return folderOf(id) + series;
+}
+
+/** Return the id with this suffix that begins with as much of the name as fits. */
+function idUnder(name, suffix) {
+  const room = new Uint8Array(Math.max(ID_BYTES_MAX - [...suffix].length - 1, 0));
+  return `${name.slice(0, new TextEncoder().encodeInto(name, room).read)}~${suffix}`;
+}
+
+function suffixOf(id) {
+  return id.slice(id.lastIndexOf("~") + 1);
+}
+
+function folderOf(id) {
+  return id.slice(0, id.lastIndexOf("/") + 1);
+}
+
+function commonFolder(prefixes) {
+  let folder = folderOf(prefixes[0]);
+  while (!prefixes.every((each) => each.startsWith(folder))) folder = folderOf(folder.slice(0, -1));
+  return folder;
+}
+
+function startsWithAny(id, prefixes) {
+  return prefixes.some((each) => id.startsWith(each));
+}
+
+function listOf(given) {
+  if (given === undefined) return [];
+  return typeof given === "object" ? [...given] : [given];
 }
 
 /** Runs `POSTS_AT_ONCE` posts. The others wait in the order of their calls. */

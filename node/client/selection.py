@@ -5,11 +5,13 @@ the selection is a single prefix, the client asks for a superset and filters the
 
 - For several prefixes, it sends an empty one first. A current node ignores that one. An earlier node reads
   only that one, and sends all that the token may read.
-- For a name, it asks for the name's folder, because the ids of values need not begin with their name.
+- For a name, it asks for the name's folder, because the ids of values need not begin with their name. With
+  only names, it also sends them as `name`, which nodes before 0.10.0 ignore.
 """
 
 from collections.abc import Iterable, Sequence
 from enum import Enum
+from urllib.parse import urlencode
 
 from node.client.arguments import plain_text
 from node.client.record_batches import checked_strings
@@ -17,10 +19,16 @@ from node.client.request import BadOption
 from node.http_client.errors import NodeRefused
 from node.names.prefixes import common_prefix
 from node.schema.records import ReceivedRecord
-from validator.series import ENDED_TAG, id_under, name_in, tags_in, value_id
+from validator.name_filter import QUERY_NAMES_MAX, NameFilter
+from validator.name_filter import folder_of as folder_of
+from validator.name_filter import start_of_ids as start_of_ids
+from validator.series import ENDED_TAG, name_in, tags_in
 
 # A node refuses a request with more prefixes.
 ASKED_MAX = 32
+
+# Of the prefixes and names in a URL. Common proxies take 8 KB, and a checkpoint must fit too.
+QUERY_CHARS_MAX = 4000
 
 
 class Selection:
@@ -31,6 +39,7 @@ class Selection:
     Attributes:
         prefixes, names: those that were given.
         query: the values of `prefix` in a request.
+        parameters: `prefix`, and `name` if the node can select by it.
         is_exact: whether every node sends just the selected records, so that the client need not filter.
     """
 
@@ -43,7 +52,8 @@ class Selection:
             raise BadOption("an empty list selects nothing; give a prefix or a name, or '' for all records")
         if "" in self.names:
             raise BadOption("a name cannot be empty")
-        asked = {*self.prefixes, *map(folder_of, self.names)}
+        self._filter = NameFilter.of(self.names)
+        asked = {*self.prefixes, *self._filter.folders}
         if len(asked) > ASKED_MAX >= len(self.prefixes):  # The names lie in too many folders.
             asked = {common_prefix(asked)}
         if "" in asked:
@@ -52,43 +62,34 @@ class Selection:
             self.query = [*asked]
         else:
             self.query = ["", *sorted(asked)]
+        self.parameters = {"prefix": self.query}
+        # A node would take the intersection of names and prefixes, and this is their union.
+        if not self.prefixes and len(self.names) <= QUERY_NAMES_MAX:
+            with_names = {**self.parameters, "name": sorted(self.names)}
+            if _fits_url(with_names):
+                self.parameters = with_names
         self.is_exact = len(self.prefixes) == 1 and not self.names
 
     def has(self, record: ReceivedRecord) -> bool:
         if record.id.startswith(self.prefixes):
             return True
-        if name_in(record.id, record.attributes.get("series", "")) in self.names:
-            return True
-        # The notice that a check has ended is no value of its name. Only its id tells which check it was.
-        if ENDED_TAG in tags_in(record.attributes):
-            suffix = record.id.rpartition("~")[2]
-            return any(record.id == id_under(name, suffix) for name in self.names)
-        return False
+        name = name_in(record.id, record.attributes.get("series", ""))
+        return self._filter.has(record.id, name, ends_check=ENDED_TAG in tags_in(record.attributes))
 
     def require_readable(self, readable: tuple[str, ...]) -> None:
         """Raise NodeRefused if a token that may read these prefixes would get nothing of a prefix or name."""
         for prefix in self.prefixes:
             if not any(prefix.startswith(own) or own.startswith(prefix) for own in readable):
                 raise NodeRefused(403, "forbidden", f"the token may not read {prefix!r}")
-        for name in sorted(self.names):
-            ids = start_of_ids(name)
-            if not ids.startswith(readable):
-                detail = f"to watch {name!r}, the token must be allowed to read {ids.removesuffix('~')!r}"
-                raise NodeRefused(403, "forbidden", detail)
+        if detail := self._filter.refusal(readable):
+            raise NodeRefused(403, "forbidden", detail)
 
 
-def start_of_ids(name: str) -> str:
-    """Return what the ids of new values of `name` begin with, such as `home/` for `home/temp`."""
-    return value_id(name, "")[0]
-
-
-def folder_of(prefix: str) -> str:
-    """Return a prefix of the ids of all values whose names begin with `prefix`.
-
-    An id agrees with its name only up to the last slash, and holds only the beginning of a long name.
-    """
-    id = id_under(prefix, "x" * 32)
-    return id[: id.rfind("/") + 1]
+def _fits_url(parameters: dict[str, list[str]]) -> bool:
+    try:
+        return len(urlencode(parameters, doseq=True)) <= QUERY_CHARS_MAX
+    except UnicodeEncodeError:  # A name from a command line can have a lone surrogate.
+        return False
 
 
 def require_one_prefix(prefix: object) -> None:

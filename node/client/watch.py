@@ -204,7 +204,7 @@ def _deliveries(
     if position.since == "now":
         yield [position.begin(*start.resolve_now(streams, selection))]
     since = start.from_call(position.since)
-    query = {"since": since, "prefix": selection.query, "checkpoint": position.checkpoint or "new"}
+    query = {"since": since, **selection.parameters, "checkpoint": position.checkpoint or "new"}
     with closing(streams.stream(query)) as stream:
         for number, lines in enumerate(stream):
             # The stream is opened first, so that a wrong token gets the node's own refusal.

@@ -68,7 +68,7 @@ class Start:
             clock = response.decode(_Clock)
         start_ms = clock.wall_ms - elapsed_ms
         old = list[ReceivedRecord]()
-        query = {"since": start_ms - BEFORE_NOW_MS, "prefix": selection.query, "limit": LISTING_LIMIT}
+        query = {"since": start_ms - BEFORE_NOW_MS, **selection.parameters, "limit": LISTING_LIMIT}
         with streams.get(with_query("/v1/records", query)) as response:
             page = response.decode(RecordPage)
         cursor = page.next
@@ -97,7 +97,7 @@ def _all_records(streams: Streams, first: RecordPage, selection: Selection) -> I
     """Yield a listing. Its rest comes in one response, because behind a load balancer pages never end."""
     yield from first.records
     if first.more:
-        path = with_query("/v1/records", {"since": first.next, "prefix": selection.query})
+        path = with_query("/v1/records", {"since": first.next, **selection.parameters})
         with streams.get(path, {"accept": NDJSON}) as response:
             for _, record in response.items(ReceivedRecord):
                 yield record

@@ -344,7 +344,7 @@ TYPED = """import { type DayflyRecord, follow, post } from "./follow.mjs";
 const prefix = ["a/", "b/"] as const;
 const records = new Map<string, DayflyRecord>();
 const id: string = (await post(["a"], "hello", { ttl: "1m" })).id;
-for await (const record of follow(["a"], { prefix, onRetracted: (id) => records.delete(id) })) {
+for await (const record of follow(["a"], { prefix, names: "c", onRetracted: (id) => records.delete(id) })) {
   const title: string | undefined = record.attributes?.title;
   // @ts-expect-error
   record.attributes.title;

@@ -8,6 +8,7 @@ import pytest
 from cluster.tokens.entry import key_of
 from dayfly import AsyncClient, BadOption, Client, NodeRefused
 from node.client.progress import Seen
+from node.client.selection import Selection
 from tests.api.nodes import lone_node
 from tests.processes import wait_until
 
@@ -159,6 +160,20 @@ async def test_listings_and_the_async_client_select_the_union(client):
         assert [record.raw async for record in waiting.list(prefix=both, last=2)] == ["b/1", "a/2"]
         async with waiting.watch(since="all", prefix=both[1:], names=["listed/c/2"]) as watch:
             assert [(await watch.next(30)).raw for _ in range(2)] == ["b/1", "c/2"]
+
+
+@pytest.mark.parametrize(
+    ("prefix", "names", "parameters"),
+    [
+        (None, ["b/y", "a/x"], {"prefix": ["", "a/", "b/"], "name": ["a/x", "b/y"]}),
+        ("b/", "a/x", {"prefix": ["", "a/", "b/"]}),
+        (None, [f"a/{number}" for number in range(33)], {"prefix": ["a/"]}),
+        (None, [f"a/{number}{'é' * 100}" for number in range(7)], {"prefix": ["a/"]}),
+        (None, "a/\udcff", {"prefix": ["a/"]}),
+    ],
+)
+def test_names_are_sent_only_if_the_node_can_select_by_them(prefix, names, parameters):
+    assert Selection(prefix, names).parameters == parameters
 
 
 def test_a_selection_that_cannot_work_is_refused(client):

@@ -1,0 +1,83 @@
+"""Subscribers of names, beside a node that ignores the parameter `name`."""
+
+import json
+import random
+from urllib.parse import urlencode
+
+import pytest
+
+from cluster.tokens.entry import key_of
+from dayfly import Client
+from tests.api.routes.named_records import NAMES, draw
+from tests.foreign import javascript
+from tests.processes import ROOT, cluster
+from tests.releases.wheels import unpack
+
+pytestmark = pytest.mark.heavy
+
+MODULE = ROOT / "docs/examples/follow.mjs"
+
+FOLLOW = """import(process.argv[1]).then(async ({ follow }) => {
+  const read = async (options) => {
+    const ids = [], signal = AbortSignal.timeout(90_000);
+    for await (const { id } of follow([process.argv[2]], { ...options, since: "all", signal }))
+      if (ids.push(id) && id === "the/end") return ids;
+  };
+  const results = JSON.parse(process.argv[3]).map((options) => read(options).catch((e) => e.message));
+  console.log(JSON.stringify(await Promise.all(results)));
+})"""
+
+
+def watched(node, selection):
+    with Client(node.url) as client, client.watch(since="all", **selection) as watch:
+        return [*iter(lambda: watch.next(60).id, "the/end"), "the/end"]
+
+
+def test_the_node_and_both_clients_select_the_same_records(tmp_path):
+    records = [{"id": id, "raw": "x", "attributes": each} for id, each in draw(random.Random(1), 400).items()]
+    records.append({"id": "the/end", "raw": "x"})
+    only_names = [{"names": [name, "the/end"]} for name in NAMES]
+    selections = [
+        *only_names,
+        {"names": "home/temp", "prefix": ["jobs/", "the/"]},
+        {"names": [*NAMES, "the/end", *(f"{n}/x" for n in range(32))]},
+        {"names": ["home/temp", "the/end", *(f"home/{n}{'é' * 120}" for n in range(30))]},
+    ]
+    with cluster() as c:
+        new = c.add(multicast=False)
+        c.code = unpack(tmp_path, "0.9.0")
+        old = c.add(multicast=False)
+        for node in c.nodes:
+            body = "\n".join(map(json.dumps, records))
+            node.wait_ready().ask("POST", "/v1/records", body, content_type="application/x-ndjson")
+        wanted = [watched(old, selection) for selection in selections]
+        assert all(3 < len(ids) < new.records for ids in wanted)
+        assert [watched(new, selection) for selection in selections] == wanted
+        for node in c.nodes:
+            assert javascript(FOLLOW, MODULE, node.url, json.dumps(selections)) == wanted
+        for selection, ids in zip(only_names, wanted, strict=False):
+            page = new.get(f"/v1/records?{urlencode({'name': selection['names']}, doseq=True)}")
+            assert [record["id"] for record in page["records"]] == ids
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_javascript_refuses_a_name_that_would_get_silence(tmp_path, is_old):
+    tokens = tmp_path / "tokens"
+    tokens.touch(0o600)
+    tokens.write_text(f"v1 app sha256:{key_of('app').hex()} read=home/temp* read=the/ post=*\n")
+    cases = [
+        ({"names": "the/end"}, "the/end"),
+        ({"names": "home/temp"}, "must be allowed to read 'home/'"),
+        ({"names": "door", "prefix": "the/"}, "must be allowed to read 'door'"),
+        ({"names": "door", "prefix": "secret/"}, "may not read 'secret/'"),
+        ({"names": []}, "empty array"),
+        ({"names": ""}, "not empty"),
+    ]
+    with cluster("--private", "--tokens-file", str(tokens)) as c:
+        if is_old:
+            c.code = unpack(tmp_path / "old", "0.9.0")
+        node = c.add(multicast=False).wait_ready()
+        Client(node.url, token="app").post("x", id="the/end")
+        asked = json.dumps([{**selection, "token": "app"} for selection, _ in cases])
+        for result, (_, words) in zip(javascript(FOLLOW, MODULE, node.url, asked), cases, strict=True):
+            assert words in result
