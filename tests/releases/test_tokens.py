@@ -10,15 +10,19 @@ from tests.processes import cluster
 from tests.releases.wheels import unpack
 
 
+@pytest.fixture(params=["1ab1b01", "0.1.0"])
+def old_code(request, tmp_path):
+    """Unpack outside trio, whose exception group would turn a skip into a failure."""
+    return unpack(tmp_path, request.param)
+
+
 @pytest.mark.heavy
-@pytest.mark.parametrize("release", ["1ab1b01", "0.1.0"])
-async def test_an_older_node_links_and_is_named_as_unable(release, tmp_path):
-    unpack(tmp_path, release)
+async def test_an_older_node_links_and_is_named_as_unable(old_code, tmp_path):
     key_file = tmp_path / "cluster.key"
     key_file.touch(0o600)
     key_file.write_text(ClusterKey(b"k" * 32).line)
     with cluster("--key-file", str(key_file)) as c:
-        c.code = tmp_path
+        c.code = old_code
         old = c.add("--name", "attic", multicast=False).wait_ready()
         flags = ("cluster", c.name), ("key_file", str(key_file)), ("join", old.get("/v1/node")["peer"])
         async with running(config(*flags)) as node:
