@@ -14,10 +14,6 @@ export function showPanels() {
   $("cluster-title").textContent = readsEverything() ? "Cluster" : "Node";
   const skipLink = /** @type {HTMLElement} */ (document.querySelector(".skip"));
   $("feed").hidden = $("topics").hidden = skipLink.hidden = isAccount || !session.read.length;
-  const [first] = session.post;
-  $("post-id").placeholder = first
-    ? `Begins with ${visible(first)}, or is empty`
-    : "The node makes one if this is empty";
   const rights = [
     ["read", "read"],
     ["post", "post"],

@@ -19,8 +19,6 @@ const KEY = "dayfly.alerts";
 /** Many records at once cause one notification and one sound. */
 const GATHER_MS = 500;
 const TEXT_CHARS = 200;
-/** How many records to remember. The node may list a record that has already come. */
-const SEEN_MAX = 5000;
 /** The pitch of each tone, in Hz. The sound is longer and higher for urgent records. */
 const TONES = { min: [440], low: [440], default: [660], high: [660, 880], max: [880, 660, 880, 660] };
 const TONE_S = 0.15;
@@ -28,13 +26,9 @@ const TONE_S = 0.15;
 const rank = (priority) => PRIORITIES.indexOf(priority);
 
 export class Alerts {
-  /** @param {() => number} now returns the node's time */
-  constructor(now) {
-    this.now = now;
-    this.openedAt = Date.now();
+  constructor() {
     this.name = "Dayfly";
     this.unread = 0;
-    this.seen = new Set();
     this.gathered = [];
     this.notify = $("alerts-notify");
     this.sound = $("alerts-sound");
@@ -69,14 +63,10 @@ export class Alerts {
     this.#title();
   }
 
-  /** Alert the user to the records not seen before. */
+  /** Alert the user to new records. */
   add(records) {
-    const openedAt = this.now() - Date.now() + this.openedAt; // by the node's clock
+    if (document.hasFocus()) return;
     for (const record of records) {
-      if (record.time_stamp < openedAt || this.seen.has(record.digest)) continue;
-      this.seen.add(record.digest);
-      if (this.seen.size > SEEN_MAX) this.seen.delete(this.seen.values().next().value);
-      if (document.hasFocus()) continue;
       this.unread += 1;
       const { raw, attributes: { title = nameOf(record), priority: sent } = {} } = record;
       const priority = priorityName(sent) ?? "default";
@@ -95,7 +85,8 @@ export class Alerts {
 
   #tell() {
     this.timer = undefined;
-    const gathered = this.gathered.splice(0);
+    // A notification for several records names the last ones, which should be the most urgent.
+    const gathered = this.gathered.splice(0).toSorted((a, b) => rank(a.priority) - rank(b.priority));
     const shown = gathered.filter(({ priority }) => wants(this.notify, priority));
     if (shown.length === 1) show(shown[0].title, shown[0].text);
     else if (shown.length)
@@ -106,10 +97,8 @@ export class Alerts {
           .map(({ title }) => title)
           .join("\n"),
       );
-    const heard = gathered
-      .filter(({ priority }) => wants(this.sound, priority))
-      .map(({ priority }) => rank(priority));
-    if (heard.length) play(PRIORITIES[heard.reduce((a, b) => Math.max(a, b))]);
+    const { priority } = gathered[gathered.length - 1];
+    if (wants(this.sound, priority)) play(priority);
   }
 
   /** The user wants notifications: ask the browser for permission. If it refuses, say why. */

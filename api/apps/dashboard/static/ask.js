@@ -1,3 +1,4 @@
+import { sentence } from "./job.js";
 import { PAGE, checkSession } from "./session.js";
 
 const TIMEOUT_MS = 5000;
@@ -8,4 +9,23 @@ export async function ask(path, timeoutMs = TIMEOUT_MS) {
   if (answer.status === 401) checkSession();
   if (!answer.ok) throw new Error(`${path}: ${answer.status}`);
   return answer.json();
+}
+
+/** GET `/v1/ROUTE/NAME` from a node that has caught up. Return the body, or else the trouble in words. */
+export async function askAbout(route, name, query = {}, timeoutMs = TIMEOUT_MS) {
+  // A browser resolves these two in a path, even if they are percent-encoded.
+  if (name === "." || name === "..")
+    return { body: null, trouble: "A browser cannot send this name. Use the command dayfly." };
+  try {
+    const answer = await fetch(`/v1/${route}/${encodeURIComponent(name)}?${new URLSearchParams(query)}`, {
+      headers: { ...PAGE, prefer: "caught-up" },
+      cache: "no-cache",
+      signal: AbortSignal.timeout(timeoutMs),
+    });
+    const body = await answer.json();
+    if (answer.ok) return { body, trouble: "" };
+    return { body: null, trouble: sentence(body.detail ?? `the node answered ${answer.status}`) };
+  } catch {
+    return { body: null, trouble: "The node does not answer." };
+  }
 }

@@ -1,10 +1,11 @@
 // What only the row of a check has: the link to its runs, the strip of its results, and the dialog that
 // pauses, resumes or ends it.
 
+import { fragmentOf, navigate } from "./address.js";
 import { clock, visible } from "./format.js";
 import { put, refocus } from "./list.js";
 import { element } from "./dom.js";
-import { lateText, linkTo, timeline } from "./runs.js";
+import { lateText, timeline } from "./runs.js";
 import { offers, send } from "./session.js";
 
 const RESULTS = 10;
@@ -40,15 +41,12 @@ const ACTIONS = {
   },
 };
 
-/**
- * Return the `extend` of the list in `panel`. `refresh` is called after each request, and `runs` is the
- * RunsDialog.
- */
-export function checkControls(panel, refresh, runs) {
+/** Return the `extend` of the list in `panel`. `refresh` is called after each request. */
+export function checkControls(panel, refresh) {
   const dialog = new ActionDialog(panel, refresh);
   return (row, check, now) => {
     if (!row.querySelector(".strip")) {
-      linkRow(row, check.name, runs);
+      linkRow(row, check.name);
       const button = () =>
         element("button", {
           type: "button",
@@ -74,14 +72,14 @@ export function checkControls(panel, refresh, runs) {
 }
 
 /** Let a click anywhere in the row open the runs. The name is a link, for the keyboard and for a new tab. */
-function linkRow(row, name, runs) {
-  const link = element("a", { href: linkTo(name), ariaHasPopup: "dialog" }, visible(name));
+function linkRow(row, name) {
+  const link = element("a", { href: fragmentOf({ check: name }), ariaHasPopup: "dialog" }, visible(name));
   row.querySelector(".name").replaceChildren(link);
   row.addEventListener("click", (event) => {
     const isSelecting = event.target !== link && !getSelection()?.isCollapsed;
     if (event.target.closest("button") || event.ctrlKey || event.metaKey || isSelecting) return;
     event.preventDefault();
-    runs.open(name);
+    navigate({ check: name });
   });
 }
 

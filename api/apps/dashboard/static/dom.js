@@ -12,3 +12,9 @@ export function element(name, properties = {}, ...children) {
   made.append(...children);
   return made;
 }
+
+/** Return whether the user has selected text in this element. */
+export function hasSelection(parent) {
+  const selection = getSelection();
+  return selection?.type === "Range" && selection.containsNode(parent, true);
+}

@@ -4,6 +4,7 @@
 // page cannot try them: its security policy allows no request to another origin, and a self-signed
 // certificate would fail one anyway.
 
+import { addressOf, currentView } from "./address.js";
 import { visible } from "./format.js";
 import { $, element } from "./dom.js";
 import { readsEverything } from "./session.js";
@@ -84,8 +85,7 @@ function notice(name, others) {
 
 /** The host is shown, so that a name cannot disguise where its link leads. */
 function link({ name, url, isDown }) {
-  const prefix = new URLSearchParams(location.search).get("prefix");
-  const href = `${url.origin}/${prefix ? `?${new URLSearchParams({ prefix })}` : ""}`;
+  const href = url.origin + addressOf(currentView());
   const where = element("span", { className: "muted" }, `${url.host}${isDown ? ", was down" : ""}`);
   return element(
     "li",

@@ -3,10 +3,14 @@
 // search. A series has one row, with its newest value, except in a search. ntfy's "clear" and "delete" have
 // no row.
 
-import { $ } from "./dom.js";
+import { currentView, onNavigate } from "./address.js";
+import { $, hasSelection } from "./dom.js";
 import { RowView } from "./row.js";
-import { count, plural, visible } from "./format.js";
+import { count, plural } from "./format.js";
+import { sentence } from "./job.js";
+import { put } from "./list.js";
 import { numberIn } from "./plot.js";
+import { Search } from "./search.js";
 import { isNewer, isValue, nameOf } from "./series.js";
 import { listed } from "./summary.js";
 import { PAGE as FROM_PAGE } from "./session.js";
@@ -22,13 +26,13 @@ const PAGE = 100;
  * next frame.
  */
 const ROWS_PER_FRAME = 60;
-/** Debounces the search. */
-const TYPING_MS = 300;
 /** The shortest time between two announcements to screen readers. */
 const SAY_MS = 5000;
 const TICK_MS = 1000;
-/** The pause before a page is requested again from a busy node. */
-const BUSY_MS = 1000;
+/** The pause before a page that failed is requested again. */
+const RETRY_MS = 1000;
+/** After these statuses, the same request would fail again. */
+const FINAL = [400, 403];
 /** The bar that shows a record's remaining time is animated only up to this TTL. */
 const ANIMATED_TTL_MS = 300_000;
 
@@ -36,12 +40,9 @@ export class Feed {
   /**
    * @param {{now: () => number, offsetErrorMs: number, nameOf: (source: string) => string}} node
    *   gives the node's time and the names of peers
-   * @param {(records: Record<string, any>[]) => void} onRecords called with all records that can have a row,
-   *   also with known ones
    */
-  constructor(node, onRecords) {
+  constructor(node) {
     this.node = node;
-    this.onRecords = onRecords;
     this.entries = []; // newest first
     this.waiting = []; // new records without a row yet
     this.held = []; // records that arrived while the list was paused or scrolled down
@@ -52,21 +53,23 @@ export class Feed {
     this.request = null; // an AbortController while older records are loaded
     this.gone = new Set(); // ids and digests that were removed meanwhile
     this.paused = false;
+    this.pressed = false; // whether a pointer is down in the list
+    this.selected = false; // whether text in the list is selected
     this.atTop = true;
     this.caughtUpAt = Infinity;
     this.unsaid = 0;
     this.form = "auto";
-    // The address `/?prefix=alerts/` shows only records whose ids begin with `alerts/`.
-    this.prefix = new URLSearchParams(location.search).get("prefix") ?? "";
-    $("feed-prefix").value = this.prefix;
-    this.search = "";
-    this.onFilter = () => {};
+    this.prefix = currentView().prefix;
+    this.phrase = currentView().search;
+    this.search = this.phrase ? new Search(this.phrase) : null;
     this.loaded = false; // whether the first page has come
-    this.#title();
+    this.failed = false; // whether the last request for a page failed
+    this.incomplete = false; // whether the node has warned that it may lack records
     this.rows = $("rows");
     this.onScreen = new Set();
     this.#observe();
     this.#controls();
+    onNavigate(() => this.#filter());
     setInterval(() => this.#tick(), TICK_MS);
     setInterval(() => this.#say(), SAY_MS);
   }
@@ -77,15 +80,8 @@ export class Feed {
    */
   subscribed(again) {
     this.caughtUpAt = this.node.now() - this.node.offsetErrorMs - 50;
-    if (again) this.#reload();
+    if (again || !this.loaded) this.#reload();
     else this.#watchEnd();
-  }
-
-  /** Show a topic, or with an empty prefix all records. */
-  open(prefix) {
-    [$("feed-prefix").value, $("feed-search").value] = [prefix, ""];
-    this.#find();
-    $("feed-body").scrollTop = 0;
   }
 
   /** Whether the user sees the newest records under the prefix, and new ones as they come. */
@@ -94,7 +90,6 @@ export class Feed {
   }
 
   add(records) {
-    this.onRecords(records.filter(isValue));
     const now = this.node.now();
     for (const record of records) {
       if (this.byDigest.has(record.digest) || record.expires_at <= now || !this.#matches(record)) continue;
@@ -124,7 +119,14 @@ export class Feed {
   }
 
   #entry(record, ageMs) {
-    const entry = { record: lean(record), ageMs, view: null, name: nameOf(record), folded: !this.search };
+    const entry = {
+      record: lean(record),
+      ageMs,
+      view: null,
+      name: nameOf(record),
+      folded: !this.search,
+      excerpt: this.search?.excerpt(record),
+    };
     this.byDigest.set(record.digest, entry);
     if (entry.folded) {
       const before = this.newest.get(entry.name);
@@ -182,7 +184,8 @@ export class Feed {
     this.request?.abort();
     this.request = null;
     this.older = "now";
-    this.loaded = false;
+    this.loaded = this.failed = false;
+    put($("feed-end"), "");
     this.#load();
   }
 
@@ -193,29 +196,28 @@ export class Feed {
     this.request = request;
     this.gone.clear();
     this.#count();
-    let why = "";
-    try {
-      const query = new URLSearchParams({
-        before: this.older,
-        limit: String(PAGE),
-        prefix: this.prefix,
-        search: this.search,
-        newest: this.search ? "0" : "1",
-      });
-      const answer = await fetch(`/v1/records?${query}`, { headers: FROM_PAGE, signal: request.signal });
-      const page = await answer.json();
-      if (this.request !== request) return; // the list was loaded again meanwhile
-      why = answer.ok ? this.#append(page) : page.detail;
-      if (page.code === "busy") setTimeout(() => this.#load(), BUSY_MS);
-    } catch {
-      why = "The node did not answer.";
-    }
-    if (this.request !== request) return;
+    clearTimeout(this.retry);
+    const query = { before: this.older, limit: PAGE, prefix: this.prefix };
+    const filter = this.search ? { search: this.phrase, loose: 1 } : { newest: 1 };
+    const {
+      page,
+      incomplete = false,
+      why,
+      isFinal,
+    } = await fetchPage({ ...query, ...filter }, request.signal);
+    if (this.request !== request) return; // the list was loaded again meanwhile
     this.request = null;
-    this.#count();
-    $("feed-end").textContent = why;
-    if (why) return;
+    this.failed = !page;
+    if (!page) {
+      put($("feed-end"), `The list could not be loaded. ${why}${isFinal ? "" : " Trying again …"}`);
+      if (!isFinal) this.retry = setTimeout(() => this.#load(), RETRY_MS);
+      this.#count();
+      return;
+    }
     this.loaded = true;
+    this.incomplete = incomplete;
+    put($("feed-end"), this.#append(page));
+    this.#count();
     if (first && (this.prefix || this.search))
       $("feed-says").textContent =
         `${this.older ? "More than " : ""}${plural(this.entries.length, "record")} found`;
@@ -224,10 +226,8 @@ export class Feed {
 
   /** Show a page of older records. Return why there will be no more, or an empty text. */
   #append({ records, next, more }) {
-    const values = records.filter(isValue);
-    this.onRecords(values);
     const now = this.node.now();
-    for (const record of values) {
+    for (const record of records.filter(isValue)) {
       const known =
         this.byDigest.has(record.digest) || this.gone.has(record.digest) || this.gone.has(record.id);
       if (!known && record.expires_at > now && !this.#isOutdated(record))
@@ -247,7 +247,7 @@ export class Feed {
   }
 
   #holds() {
-    return this.paused || !this.atTop;
+    return this.paused || !this.atTop || this.pressed || this.selected;
   }
 
   /** Keep only the newest records without a row. The rows of older ones would be removed at once. */
@@ -261,6 +261,7 @@ export class Feed {
   #draw() {
     this.frame ??= requestAnimationFrame(() => {
       this.frame = undefined;
+      this.selected = hasSelection(this.rows);
       if (!this.#holds() && this.held.length) this.waiting.push(...this.held.splice(0));
       for (const entry of this.waiting.splice(0, ROWS_PER_FRAME)) this.#insert(entry, 0);
       if (!this.#holds() && this.entries.length > ROWS_MAX) this.#trim();
@@ -286,7 +287,7 @@ export class Feed {
     if (entry.folded) this.shown.set(entry.name, entry);
     entry.cursor = entry.record.cursor;
     if (before) return this.#replace(before, entry, at === 0);
-    entry.view = new RowView(entry, this.node, this.form);
+    entry.view = new RowView(entry, this.node, this.form, this.search);
     this.rows.classList.toggle("brisk", expires_at - time_stamp <= ANIMATED_TTL_MS);
     this.rows.insertBefore(entry.view.element, this.entries[at]?.view.element ?? null);
     this.entries.splice(at, 0, entry);
@@ -338,16 +339,21 @@ export class Feed {
 
   #count() {
     const [shown, held] = [this.entries.length, this.held.length];
-    const searching = Boolean(this.request) && !shown;
-    $("feed-count").textContent = searching ? "Searching …" : `${count(shown)} shown`;
-    $("feed-empty").hidden = searching || shown > 0;
-    $("feed-empty").textContent =
-      this.search || this.prefix
-        ? "No record matches."
-        : "No records yet. Post one, and it appears on every node.";
+    const isEmpty = this.loaded && this.older === null && this.byDigest.size === 0;
+    if (shown || this.loaded) put($("feed-count"), `${count(shown)} shown`);
+    else put($("feed-count"), this.failed ? "" : "Searching …");
+    $("feed-empty").hidden = !isEmpty;
+    put($("feed-empty"), this.#whyEmpty());
+    $("feed-everywhere").hidden = !(isEmpty && this.search && this.prefix);
     $("feed-older").hidden = this.older === null || this.older === "now";
     $("feed-new").hidden = held === 0;
     $("feed-new").textContent = `${held > ROWS_MAX ? `${ROWS_MAX}+` : count(held)} new`;
+  }
+
+  #whyEmpty() {
+    if (this.incomplete) return "Nothing found so far, but this node may lack records.";
+    if (this.search || this.prefix) return "No record matches.";
+    return "No records yet. Post one, and it appears on every node.";
   }
 
   #say() {
@@ -357,9 +363,8 @@ export class Feed {
 
   /** The node searches older records by the same rule. */
   #matches(record) {
-    const { id, raw, attributes: { title = "" } = {} } = record;
-    if (!id.startsWith(this.prefix) && (this.search || !nameOf(record).startsWith(this.prefix))) return false;
-    return !this.search || `${id}\n${title}\n${raw}`.toLowerCase().includes(this.search.toLowerCase());
+    if (!record.id.startsWith(this.prefix) && !nameOf(record).startsWith(this.prefix)) return false;
+    return !this.search || this.search.excerpt(record) !== "";
   }
 
   #observe() {
@@ -382,13 +387,14 @@ export class Feed {
   }
 
   #controls() {
-    let timer;
-    for (const field of ["prefix", "search"]) {
-      $(`feed-${field}`).addEventListener("input", () => {
-        clearTimeout(timer);
-        timer = setTimeout(() => this.#find(), TYPING_MS);
+    this.rows.addEventListener("pointerdown", ({ button }) => (this.pressed = button === 0));
+    for (const type of ["pointerup", "pointercancel", "contextmenu"]) {
+      addEventListener(type, () => {
+        this.pressed = false;
+        this.#draw();
       });
     }
+    document.addEventListener("selectionchange", () => this.#draw());
     $("feed-older").addEventListener("click", () => this.#load());
     $("feed-format").addEventListener("change", ({ target }) => {
       this.form = target.value;
@@ -396,6 +402,7 @@ export class Feed {
     });
     $("feed-pause").addEventListener("click", () => this.#pause(!this.paused));
     $("feed-new").addEventListener("click", () => {
+      getSelection()?.removeAllRanges();
       this.#pause(false);
       this.atTop = true;
       $("feed-body").scrollTop = 0;
@@ -405,17 +412,14 @@ export class Feed {
     });
   }
 
-  #find() {
-    this.prefix = $("feed-prefix").value;
-    this.search = $("feed-search").value;
-    history.replaceState(null, "", this.prefix ? `/?${new URLSearchParams({ prefix: this.prefix })}` : "/");
-    this.#title();
+  /** Show the records that the address asks for. */
+  #filter() {
+    const { prefix, search: phrase } = currentView();
+    if (prefix === this.prefix && phrase === this.phrase) return;
+    this.prefix = prefix;
+    this.phrase = phrase;
+    this.search = phrase ? new Search(phrase) : null;
     this.#reload();
-    this.onFilter();
-  }
-
-  #title() {
-    $("feed-title").textContent = visible(this.prefix.replace(/(?<=.)\/$/, "")) || "All records";
   }
 
   #pause(paused) {
@@ -423,6 +427,22 @@ export class Feed {
     $("feed-pause").setAttribute("aria-pressed", String(paused));
     $("feed-pause").textContent = paused ? "Resume" : "Pause";
     this.#draw();
+  }
+}
+
+/** Return a page of records, or else why there is none. */
+async function fetchPage(query, signal) {
+  try {
+    const answer = await fetch(`/v1/records?${new URLSearchParams(query)}`, {
+      headers: FROM_PAGE,
+      cache: "no-store",
+      signal,
+    });
+    const body = await answer.json();
+    if (answer.ok) return { page: body, incomplete: answer.headers.has("warning") };
+    return { why: sentence(body.detail), isFinal: FINAL.includes(answer.status) };
+  } catch {
+    return { why: "The node did not answer.", isFinal: false };
   }
 }
 

@@ -11,6 +11,11 @@ export function duration(ms) {
   return minutes ? `${Math.floor(s / 3600)} h ${minutes} min` : `${Math.floor(s / 3600)} h`;
 }
 
+/** Format the age of something in whole seconds: "just now", "42 s ago". */
+export function age(ms) {
+  return ms < 1000 ? "just now" : `${duration(ms - (ms % 1000))} ago`;
+}
+
 /** Format a measured time: "4 ms", "1.3 s". From a minute on, this is the same as `duration`. */
 export function measured(ms) {
   if (ms < 1000) return `${Math.max(0, Math.round(ms))} ms`;
@@ -80,10 +85,14 @@ const JSON_LINE_CHARS = 80;
 
 /**
  * Show a text in a format. "auto" means JSON for a long object or list, and plain text for everything else.
+ * It also takes CRLF for a line break.
  */
-export function payload(raw, form) {
+export function payload(raw, form, { indents = true } = {}) {
   if (form === "hex") return hexDump(raw);
-  if (form === "json" || (form === "auto" && raw.length > JSON_LINE_CHARS && /^\s*[[{]/.test(raw))) {
+  if (
+    form === "json" ||
+    (form === "auto" && indents && raw.length > JSON_LINE_CHARS && /^\s*[[{]/.test(raw))
+  ) {
     try {
       JSON.parse(raw);
       return visible(indented(raw));
@@ -91,7 +100,7 @@ export function payload(raw, form) {
       /* this is not JSON: show it as text */
     }
   }
-  return visible(raw);
+  return visible(form === "auto" ? raw.replaceAll("\r\n", "\n") : raw);
 }
 
 /** Indent JSON. A parser would change numbers and repeated keys, so this works on the text. */

@@ -2,12 +2,16 @@
 // show both.
 
 import { showAccess, showPanels } from "./access.js";
+import { navigate } from "./address.js";
 import { Alerts } from "./alerts.js";
+import { Arrivals } from "./arrivals.js";
 import { Cluster } from "./cluster.js";
 import { Connection } from "./connection.js";
 import { $ } from "./dom.js";
 import { start as startElsewhere } from "./elsewhere.js";
 import { Feed } from "./feed.js";
+import { offerFilter } from "./filter.js";
+import { start as startHistory } from "./history.js";
 import { arrangePanels } from "./layout.js";
 import { Line } from "./line.js";
 import { start as startOverview } from "./overview.js";
@@ -23,6 +27,7 @@ import { start as startValues } from "./values.js";
 import { Videos } from "./videos.js";
 import { offerViews } from "./views.js";
 
+navigate({}); // This drops what is no part of a view, such as a token, so that no link inherits it.
 await enter();
 onSession(showPanels);
 offerViews();
@@ -38,7 +43,10 @@ const status = new Status((nodes, others) => {
   if (status.node.ready && status.node.id !== readyId) {
     readyId = status.node.id;
     // The WebSocket leaves out the older records that a starting node copies from its peers.
-    if (mayRead && status.connected) listener.subscribed(true);
+    if (mayRead && status.connected) {
+      feed.subscribed(true);
+      topics.changed();
+    }
   }
   showAccess(status.node.access);
   if (readsEverything()) {
@@ -52,12 +60,14 @@ const status = new Status((nodes, others) => {
 });
 status.follows = mayRead;
 const videos = new Videos(status);
-const alerts = new Alerts(status.now);
+const alerts = new Alerts();
+const arrivals = new Arrivals(status, (records) => alerts.add(records));
 const line = new Line((title) => alerts.named(title));
 // A page that may not read gets no status, and can only say whether it is connected.
 if (!mayRead) status.onConnection = (state, words) => line.show(state === "up" ? "member" : state, words);
 else status.onConnection = (state, words) => line.replicated(state, words, status.nodes);
-const feed = new Feed(status, (records) => alerts.add(records));
+offerFilter();
+const feed = new Feed(status);
 const topics = new Topics(feed, (totals) => {
   status.counted(totals);
   steps.counted(totals.records);
@@ -74,8 +84,8 @@ acceptFiles();
 offerPhone($("connect-phone"));
 
 await status.refresh();
-if (mayRead) for (const start of [startOverview, startValues, startElsewhere]) start(status);
-post.commands();
+if (mayRead) for (const start of [startOverview, startValues, startHistory, startElsewhere]) start(status);
+post.preview();
 const listener = {
   up: () => status.connection(true),
   down: (refused) => {
@@ -83,11 +93,13 @@ const listener = {
     checkSession();
   },
   subscribed: (again) => {
+    arrivals.subscribed(again);
     feed.subscribed(again);
     topics.changed();
   },
   records: (records) => {
     for (const { source, time_stamp } of records) if (source === "here") status.notBefore(time_stamp);
+    arrivals.add(records);
     feed.add(records);
     status.recordArrived();
     document.dispatchEvent(new CustomEvent("dayfly-records", { detail: records }));

@@ -1,6 +1,7 @@
-// The ids under which the page sends files.
+// The ids under which the page sends texts and files.
 
-import { inReach, may } from "./session.js";
+import { currentView } from "./address.js";
+import { inReach, may, session } from "./session.js";
 import { read } from "./tus.js";
 
 /** Browsers give no type to formats that they do not know. */
@@ -9,13 +10,41 @@ const RAW_PICTURE_NAME = /\.(dng|cr[23w]|nef|nrw|arw|raf|orf|rw2|pef|srw)$/i;
 const VIDEO_NAME = /\.(mov|mp4|m4v|mkv|webm|avi|3gp|m2?ts|mpe?g|wmv|flv|vob)$/i;
 /** How much of a file is in memory while its mark is computed. */
 const READ_BYTES = 4 * 1024 * 1024;
+const BASE32 = "0123456789abcdefghjkmnpqrstvwxyz";
 
-/** The prefix that the records are filtered by, up to its last slash. The feed keeps it in the address. */
-export const openTopic = () =>
-  (new URLSearchParams(location.search).get("prefix") ?? "").replace(/[^/]*$/, "");
+/** Return an id or a prefix up to its last slash. */
+export const topicOf = (id) => id.slice(0, id.lastIndexOf("/") + 1);
 
-/** Put a name into a topic, unless the token may not post there. */
-export const placed = (topic, name) => (may("post", topic + name) ? topic + name : inReach(name));
+export const openTopic = () => topicOf(currentView().prefix);
+
+/**
+ * Return how new ids in a topic begin. That is the topic, even if the token may not post there, unless the
+ * token has just one prefix in it, such as `alerts/cam`. Without a topic, any single prefix counts.
+ */
+function prefixIn(topic) {
+  if (may("post", topic)) return topic;
+  const prefixes = session.post.filter((prefix) => !topic || topicOf(prefix) === topic);
+  return prefixes.length === 1 ? prefixes[0] : topic;
+}
+
+/** Return the id of a file in a topic. If the token may not post there, the node refuses it. */
+export function placed(topic, name) {
+  if (!topic) return inReach(name);
+  return may("post", topic + name) ? topic + name : prefixIn(topic) + name;
+}
+
+/** Return the id for a text, or else the prefix of a random one. A typed id with a slash names its topic. */
+export function targetOf(typed) {
+  if (!typed) return { id: "", prefix: prefixIn(openTopic()) };
+  if (typed.endsWith("/")) return { id: "", prefix: typed };
+  return { id: typed.includes("/") ? typed : openTopic() + typed, prefix: "" };
+}
+
+/** Return a ULID. Mirrors node/names/new_id.py. */
+export function newId() {
+  const time = Array.from(Date.now().toString(32).padStart(10, "0"), (digit) => parseInt(digit, 32));
+  return [...time, ...crypto.getRandomValues(new Uint8Array(16))].map((n) => BASE32[n % 32]).join("");
+}
 
 /** Another picture or film under a known name is rarely a new version of the first. */
 export const isPicture = ({ type, name }) =>

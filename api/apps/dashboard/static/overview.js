@@ -6,7 +6,7 @@ import { count, duration } from "./format.js";
 import { Later } from "./later.js";
 import { List } from "./list.js";
 import { followStatus } from "./poll.js";
-import { RunsDialog } from "./runs.js";
+import { addRunsDialog } from "./runs.js";
 
 const TICK_MS = 1000;
 const MINUTE_MS = 60_000;
@@ -73,9 +73,9 @@ function describeDestination(
 export function start(status) {
   let [latest, answers] = [null, true];
   const refresh = followStatus();
-  const runs = new RunsDialog(() => status.now(), stateOfCheck);
+  addRunsDialog(() => status.now(), stateOfCheck);
   const lists = {
-    checks: new List($("checks"), "Checks", describeCheck, checkControls($("checks"), refresh, runs)),
+    checks: new List($("checks"), "Checks", describeCheck, checkControls($("checks"), refresh)),
     machines: new List($("machines"), "Machines", describeMachine),
     destinations: new List($("destinations"), "Destinations", describeDestination),
   };

@@ -1,4 +1,4 @@
-// Which texts are numbers, and the plot of a series of them with its scale.
+// Which texts are numbers, the curve of a series of them, and its small plot.
 
 import { clock } from "./format.js";
 
@@ -27,9 +27,18 @@ export function numberIn({ raw }) {
   return { value, unit, shown: withUnit(sign + digits + exponent, unit) };
 }
 
-const withUnit = (number, unit) => (unit === "" || unit === "%" ? `${number}${unit}` : `${number} ${unit}`);
+export const withUnit = (number, unit) =>
+  unit === "" || unit === "%" ? `${number}${unit}` : `${number} ${unit}`;
 
-const [WIDTH, HEIGHT] = [300, 48];
+/** @typedef {{time: number, value: number}} Reading */
+/**
+ * A span of time, as `/v1/plots` sends it.
+ * @typedef {Record<"first_at" | "time_stamp" | "low" | "low_at" | "high" | "high_at", number>} Point
+ */
+
+/** A silence is a gap if it exceeds all of these: usual intervals, a share of the plot's width, and a time. */
+const GAP = { intervals: 5, share: 1 / 200, ms: 5000 };
+const SVG = "http://www.w3.org/2000/svg";
 
 /** Make an element with a class, and put the children into it. */
 export function make(name, className, ...children) {
@@ -38,31 +47,83 @@ export function make(name, className, ...children) {
   return element;
 }
 
+/** Return the readings that the points stand for, in stretches that end at each long silence. */
+function stretchesOf(points) {
+  const silences = points.slice(1).map((point, at) => point.first_at - points[at].time_stamp);
+  // The upper quartile also suits a sensor that sends a few values at a time.
+  const usual = silences.toSorted((a, b) => a - b)[Math.floor((silences.length - 1) * 0.75)];
+  const width = points.at(-1).time_stamp - points[0].first_at;
+  const gapMs = Math.max(usual * GAP.intervals, width * GAP.share, GAP.ms);
+  const stretches = [];
+  points.forEach((point, at) => {
+    if (at === 0 || silences[at - 1] > gapMs) stretches.push([]);
+    stretches.at(-1).push(...readingsOf(point));
+  });
+  return stretches;
+}
+
+function readingsOf(point) {
+  const low = { time: point.low_at, value: point.low };
+  const high = { time: point.high_at, value: point.high };
+  if (low.value !== high.value) return low.time <= high.time ? [low, high] : [high, low];
+  if (low.time === point.time_stamp) return [low];
+  return [low, { time: point.time_stamp, value: point.low }];
+}
+
+/** A line through the readings that fills its box. `x` and `y` return percent from the top left. */
+export class Curve {
+  element = document.createElementNS(SVG, "svg");
+  line = this.element.appendChild(document.createElementNS(SVG, "path"));
+  ends = this.element.appendChild(document.createElementNS(SVG, "path"));
+  first = 0;
+  last = 0;
+  bottom = 0;
+  top = 0;
+
+  constructor() {
+    this.element.setAttribute("class", "curve");
+    this.element.setAttribute("viewBox", "0 0 100 100");
+    this.element.setAttribute("preserveAspectRatio", "none");
+  }
+
+  x(time) {
+    return (100 * (time - this.first)) / (this.last - this.first || 1);
+  }
+
+  y(value) {
+    return this.top === this.bottom ? 50 : (100 * (this.top - value)) / (this.top - this.bottom);
+  }
+
+  /** Draw two or more points between the values `bottom` and `top`. Return the readings, oldest first. */
+  draw(points, bottom, top) {
+    Object.assign(this, { first: points[0].first_at, last: points.at(-1).time_stamp, bottom, top });
+    const stretches = stretchesOf(points);
+    const place = ({ time, value }) => `${this.x(time).toFixed(2)},${this.y(value).toFixed(2)}`;
+    this.line.setAttribute("d", stretches.map((stretch) => `M${stretch.map(place).join(" ")}`).join(""));
+    // Each stretch ends in a dot, or a single value between two gaps would be invisible.
+    this.ends.setAttribute("d", stretches.map((stretch) => `M${place(stretch.at(-1))}h0.01`).join(""));
+    return stretches.flat();
+  }
+}
+
 export class Plot {
   constructor() {
-    const svg = document.createElementNS("http://www.w3.org/2000/svg", "svg");
-    svg.setAttribute("viewBox", `0 0 ${WIDTH} ${HEIGHT}`);
-    svg.setAttribute("preserveAspectRatio", "none");
-    this.line = svg.appendChild(document.createElementNS(svg.namespaceURI, "polygon"));
+    this.curve = new Curve();
     this.labels = ["high", "low", "first", "last"].map((name) => make("span", name));
-    this.element = make("div", "plot", svg, ...this.labels);
+    this.element = make("div", "plot", this.curve.element, ...this.labels);
     Object.assign(this.element, { role: "img", hidden: true });
   }
 
-  /** @param {{time_stamp: number, low: number, high: number}[]} points oldest first */
+  /** @param {Point[]} points oldest first */
   draw(points, unit, now) {
     this.element.hidden = points.length < 2;
     if (this.element.hidden) return;
-    const [first, last] = [points[0].time_stamp, points[points.length - 1].time_stamp];
     const [low, high] = [
       Math.min(...points.map((point) => point.low)),
       Math.max(...points.map((point) => point.high)),
     ];
-    const x = (time) => (((time - first) / (last - first || 1)) * WIDTH).toFixed(1);
-    const y = (value) => (high === low ? HEIGHT / 2 : ((high - value) / (high - low)) * HEIGHT).toFixed(1);
-    const edge = (side) => points.map((point) => `${x(point.time_stamp)},${y(point[side])}`);
-    // The line runs along the highest values and back along the lowest, so a span with several is a band.
-    this.line.setAttribute("points", [...edge("high"), ...edge("low").toReversed()].join(" "));
+    this.curve.draw(points, low, high);
+    const { first, last } = this.curve;
     const time = (ms) => (last - first < 600_000 ? clock(ms, now) : clock(ms, now).slice(0, -":00".length));
     const texts = [withUnit(high, unit), withUnit(low, unit), time(first), time(last)];
     this.labels.forEach((label, at) => (label.textContent = texts[at]));

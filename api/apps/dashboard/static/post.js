@@ -1,9 +1,12 @@
 // The form for posting, the same post as command lines, and the result.
 
+import { onNavigate } from "./address.js";
 import { copies } from "./copy.js";
 import { $ } from "./dom.js";
 import { caveats, count, plural, shellWord, visible } from "./format.js";
-import { send, session } from "./session.js";
+import { put } from "./list.js";
+import { newId, targetOf, topicOf } from "./naming.js";
+import { offers, onSession, prefixWords, send, session } from "./session.js";
 
 const TIMEOUT = "5s";
 
@@ -25,7 +28,7 @@ export class PostForm {
       event.preventDefault();
       this.#post();
     });
-    $("post").addEventListener("input", () => this.commands());
+    $("post").addEventListener("input", () => this.preview());
     $("post-raw").addEventListener("keydown", (event) => {
       if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) $("post").requestSubmit();
     });
@@ -37,21 +40,35 @@ export class PostForm {
         () => getSelection()?.selectAllChildren(command),
       );
     }
-    this.commands();
+    onNavigate(() => this.preview());
+    onSession(() => this.preview());
   }
 
-  /** Update the command lines to match the form. */
-  commands() {
-    const { raw, id, wait } = formValues();
+  /** Say where the text will go, and update the command lines to match the form. */
+  preview() {
+    const { raw, id, prefix, wait } = formValues();
+    put($("post-target"), visible(targetWords(id, prefix)));
+    $("post-target").className = offers("post", id || prefix) ? "muted" : "warning";
     const query = wait ? "?wait=all" : "";
     const body = shellWord(raw || "hello");
     const cliLogin = session.kind === "token" ? "--token TOKEN" : "--user USER:PASSWORD";
     const login = this.needsCredentials() ? curlLogin() : "";
-    const target = id
-      ? `-X PUT --data-raw ${body} ${shellWord(`${location.origin}/v1/records/${encodeURIComponent(id)}${query}`)}`
-      : `--data-raw ${body} ${shellWord(`${location.origin}/v1/records${query}`)}`;
+    const url = `${location.origin}/v1/records`;
+    let target = `--data-raw ${body} ${shellWord(url + query)}`;
+    if (id) {
+      target = `-X PUT --data-raw ${body} ${shellWord(`${url}/${encodeURIComponent(id)}${query}`)}`;
+    } else if (prefix) {
+      // The route takes no prefix, so the shell makes the rest of the id.
+      const start = shellWord(`${url}/${encodeURIComponent(prefix)}`);
+      target = `-X PUT --data-raw ${body} ${start}"$(date +%s)-$RANDOM${query}"`;
+    }
     $("post-curl").textContent = visible(`curl${login} ${target}`);
-    const options = [wait && "--wait all", id && `--id ${shellWord(id)}`, login && cliLogin].filter(Boolean);
+    const options = [
+      wait && "--wait all",
+      id && `--id ${shellWord(id)}`,
+      prefix && `--prefix ${shellWord(prefix)}`,
+      login && cliLogin,
+    ].filter(Boolean);
     const words = [
       "dayfly post",
       ...options,
@@ -70,12 +87,14 @@ export class PostForm {
 
   async #post() {
     if (this.busy) return;
+    const values = formValues();
+    if (!offers("post", values.id || values.prefix)) return this.#show("bad", "Nothing was posted.");
     this.busy = true;
     this.onPosting();
     $("post-send").setAttribute("aria-disabled", "true");
     this.#show("", "Posting …");
     try {
-      await this.#send(formValues());
+      await this.#send(values);
     } catch {
       this.#show(
         "bad",
@@ -87,9 +106,10 @@ export class PostForm {
     }
   }
 
-  async #send({ raw, id, wait }) {
+  async #send({ raw, id, prefix, wait }) {
     const path = `/v1/records${wait ? `?wait=all&timeout=${TIMEOUT}` : ""}`;
-    const body = JSON.stringify(id ? { raw, id } : { raw });
+    // Without an id, the node would choose the first topic of a limited token.
+    const body = JSON.stringify({ raw, id: id || prefix + newId() });
     const headers = { "content-type": "application/json" };
     const sent = await send(path, { method: "POST", body, headers }, (why) => this.#show("bad", why));
     if (!sent) return;
@@ -104,7 +124,7 @@ export class PostForm {
     if (receipt.result === "stored") {
       $("post-raw").value = "";
       $("post-id").value = "";
-      this.commands();
+      this.preview();
     }
   }
 
@@ -116,7 +136,17 @@ export class PostForm {
 }
 
 function formValues() {
-  return { raw: $("post-raw").value, id: $("post-id").value, wait: $("post-wait").checked };
+  return { raw: $("post-raw").value, ...targetOf($("post-id").value), wait: $("post-wait").checked };
+}
+
+function targetWords(id, prefix) {
+  const topic = topicOf(id || prefix);
+  if (!offers("post", id || prefix)) {
+    const refusal = topic ? `You may not post to ${id || prefix}. ` : "";
+    return `${refusal}Open one of your topics, or type it as the id: ${prefixWords(session.post)}`;
+  }
+  if (!topic) return "Goes into no topic.";
+  return `Goes into the topic “${topic.slice(0, -1) || topic}”${id ? `, as ${id}` : ""}.`;
 }
 
 function outcome({ result, reach }) {

@@ -1,6 +1,7 @@
 // Shows one record as a row: where it came from, its text, and how long it has left. Everything from a record
 // is set as text, never as HTML.
 
+import { fragmentOf } from "./address.js";
 import { copies, textToCopy } from "./copy.js";
 import { $ } from "./dom.js";
 import { emojiOf, plainTags } from "./emoji.js";
@@ -24,7 +25,9 @@ const TROUBLES = new Map([
 const NOTICE_TAGS = new Set([...TROUBLES.keys(), "check-ended", "recovered"]);
 
 export class RowView {
-  constructor(entry, node, form) {
+  /** @param {?import("./search.js").Search} search whose matches to mark */
+  constructor(entry, node, form, search) {
+    this.search = search;
     this.node = node;
     this.form = form;
     this.open = false;
@@ -48,8 +51,11 @@ export class RowView {
     const [{ record }, now] = [entry, this.node.now()];
     const [part, name] = [(selector) => this.element.querySelector(selector), nameOf(record)];
     this.record = record;
-    const isSeries = entry.folded && Boolean(record.attributes.series);
+    this.excerpt = entry.excerpt;
+    const isSeries = Boolean(record.attributes.series);
     part(".topic").textContent = visible(isSeries ? name : name.slice(0, Math.max(0, name.lastIndexOf("/"))));
+    if (isSeries) part(".topic").href = fragmentOf({ name });
+    else part(".topic").removeAttribute("href");
     part(".id").textContent = part(".id").title = visible(name);
     this.element.classList.toggle("series", isSeries);
     this.element.classList.toggle("reading", isSeries && numberIn(record) !== null);
@@ -80,7 +86,7 @@ export class RowView {
     this.attached?.remove();
     this.attached = this.file ? fileView(record.id, this.file) : linkView(record.attributes);
     if (this.attached) this.text.before(this.attached);
-    if (isSeries && !this.summary) {
+    if (isSeries && entry.folded && !this.summary) {
       this.summary = new Summary(name);
       part(".row-foot").before(this.summary.element);
     }
@@ -111,16 +117,29 @@ export class RowView {
   show(form) {
     this.form = form;
     const { whole, size, id } = this.record;
-    const folds = showText(this.text, this.record, this.file, form, this.open);
+    const { isCut, isCompact } = showText(this.text, this.record, this.file, form, this.open);
+    const folds = isCut || isCompact || this.open;
+    if (this.search) this.#markMatches(this.search);
     const more = this.element.querySelector(".more");
     more.hidden = this.text.hidden || (!folds && whole);
     const button = more.querySelector("button");
     button.hidden = !folds;
-    button.textContent = this.open ? "Show less" : `Show more of ${bytes(size)}`;
+    if (this.open) button.textContent = "Show less";
+    else button.textContent = isCut ? `Show more of ${bytes(size)}` : "Indent";
     button.setAttribute("aria-expanded", String(this.open));
     const link = more.querySelector("a");
     link.hidden = whole;
     if (!whole) link.href = `/v1/records/${encodeURIComponent(id)}`;
+  }
+
+  /** Mark the matches. If the row shows none, for example because its text is cut, add an excerpt. */
+  #markMatches(search) {
+    const excerpt = this.element.querySelector(".excerpt");
+    excerpt.textContent = this.excerpt;
+    for (const part of this.element.querySelectorAll(".topic, .label > *, .file, .payload, .id"))
+      search.mark(part);
+    excerpt.hidden = this.element.querySelector("mark") !== null;
+    if (!excerpt.hidden) search.mark(excerpt);
   }
 
   /** Set the bar to the time that the record has left `ms` after `now`; the style sheet animates it. */

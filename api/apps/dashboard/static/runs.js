@@ -1,20 +1,15 @@
 // The dialog that shows one check: its state, the output of its last failure, and its runs with their times.
 
+import { askAbout } from "./ask.js";
+import { addDialog, keepLoading } from "./dialog.js";
 import { element } from "./dom.js";
 import { clock, duration, measured, visible } from "./format.js";
 import { WRONG, put } from "./list.js";
-import { PAGE } from "./session.js";
 
-const EVERY_MS = 2000;
-const TIMEOUT_MS = 5000;
 const MINUTE_MS = 60_000;
 const YEAR_MS = 365 * 24 * 60 * MINUTE_MS;
 const WEEKDAY = new Intl.DateTimeFormat("en-GB", { weekday: "short" });
 const DATE = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium" });
-const ANCHOR = "#check=";
-
-/** Return the address that opens the page with this check's dialog. */
-export const linkTo = (name) => ANCHOR + encodeURIComponent(name);
 
 /** Return the runs or results with the late periods between them, oldest first. A period has the result "late". */
 export function timeline(runs, latePeriods) {
@@ -27,76 +22,30 @@ export function lateText({ since, until }, now) {
   return `late from ${date(since, now)} to ${date(until, now)}`;
 }
 
-export class RunsDialog {
-  /**
-   * @param {() => number} now the node's time
-   * @param {(check: any, now: number) => string} stateOf returns the state in words
-   */
-  constructor(now, stateOf) {
-    this.now = now;
-    this.stateOf = stateOf;
-    this.name = "";
-    this.drawn = ""; // Drawing the same again would end a selection.
-    this.title = element("h2", { id: "runs-title" });
-    this.trouble = element("p", { className: "warning", role: "status" });
-    this.content = element("div", { className: "content" });
-    const close = element("button", { className: "quiet", onclick: () => this.dialog.close() }, "Close");
-    const head = element("div", { className: "line" }, this.title, close);
-    const body = element("div", { className: "body" }, head, this.trouble, this.content);
-    this.dialog = element("dialog", { id: "runs" }, body);
-    this.dialog.setAttribute("aria-labelledby", this.title.id);
-    // The body fills the dialog, so only a click on the backdrop has the dialog as its target.
-    this.dialog.addEventListener("click", ({ target }) => {
-      if (target === this.dialog) this.dialog.close();
-    });
-    document.body.append(this.dialog);
-    setInterval(() => {
-      if (this.dialog.open && !document.hidden) this.#load(this.name);
-    }, EVERY_MS);
-    const linked = new URLSearchParams(location.hash.slice(1)).get("check");
-    if (linked) this.open(linked);
-  }
-
-  open(name) {
-    this.name = name;
-    this.drawn = "";
-    put(this.title, visible(name));
-    put(this.trouble, "");
-    this.content.replaceChildren(element("p", { className: "muted" }, "Loading …"));
-    if (!this.dialog.open) this.dialog.showModal();
-    this.#load(name);
-  }
-
-  async #load(name) {
-    const { check, trouble } = await fetchCheck(name);
-    if (name !== this.name) return;
-    put(this.trouble, visible(trouble));
-    const now = this.now();
-    const key = JSON.stringify([check, Math.floor(now / MINUTE_MS)]);
-    if (key === this.drawn) return;
-    this.drawn = key;
-    // Without an answer, nothing is shown that could be out of date.
-    this.content.replaceChildren(...(check ? partsOf(check, this.stateOf(check, now), now) : []));
-  }
-}
-
-/** Return the check, or else the trouble in words. */
-async function fetchCheck(name) {
-  // A browser resolves these two in a path, even if they are percent-encoded.
-  if (name === "." || name === "..")
-    return { check: null, trouble: "A browser cannot send this name. Use dayfly status NAME." };
-  try {
-    const answer = await fetch(`/v1/checks/${encodeURIComponent(name)}`, {
-      headers: { ...PAGE, prefer: "caught-up" },
-      cache: "no-store",
-      signal: AbortSignal.timeout(TIMEOUT_MS),
-    });
-    const body = await answer.json();
-    if (answer.ok) return { check: body, trouble: "" };
-    return { check: null, trouble: `Refused: ${body.detail ?? `status ${answer.status}`}` };
-  } catch {
-    return { check: null, trouble: "The node does not answer." };
-  }
+/**
+ * @param {() => number} now the node's time
+ * @param {(check: any, now: number) => string} stateOf returns the state in words
+ */
+export function addRunsDialog(now, stateOf) {
+  addDialog("runs", "check", (name, closed) => {
+    const warning = element("p", { className: "warning", role: "status" });
+    const content = element(
+      "div",
+      { className: "content" },
+      element("p", { className: "muted" }, "Loading …"),
+    );
+    let drawn = ""; // Drawing the same again would end a selection.
+    keepLoading(async () => {
+      const { body: check, trouble } = await askAbout("checks", name);
+      put(warning, visible(trouble));
+      const key = JSON.stringify([check, Math.floor(now() / MINUTE_MS)]);
+      if (key === drawn) return;
+      drawn = key;
+      // Without an answer, nothing is shown that could be out of date.
+      content.replaceChildren(...(check ? partsOf(check, stateOf(check, now()), now()) : []));
+    }, closed);
+    return [warning, content];
+  });
 }
 
 function partsOf(check, state, now) {

@@ -1,9 +1,11 @@
 // What the row of a series adds to its newest value: its age and the number of values.
 // Only rows on the screen ask the node.
 
+import { fragmentOf } from "./address.js";
 import { ask } from "./ask.js";
 import { $ } from "./dom.js";
-import { duration, plural } from "./format.js";
+import { age, plural } from "./format.js";
+import { put } from "./list.js";
 
 /** How often to ask after a new value, and without one: older values expire or are retracted. */
 const ASK_MS = { changed: 1000, quiet: 15_000 };
@@ -20,6 +22,8 @@ export class Summary {
   constructor(name) {
     this.name = name;
     this.element = $("summary").content.firstElementChild.cloneNode(true);
+    this.link = this.element.querySelector("a");
+    this.link.href = fragmentOf({ name });
     this.askedAt = -Infinity;
   }
 
@@ -40,7 +44,8 @@ export class Summary {
     this.askedAt = performance.now();
     try {
       const count = (await listed(this.name, { brief: true }))?.count ?? 0;
-      this.element.querySelector(".count").textContent = count ? ` · ${plural(count, this.noun)}` : "";
+      put(this.link, plural(count, this.noun));
+      this.element.querySelector(".count").hidden = !count;
     } catch {
       /* the header says if the node is gone */
     }
@@ -48,8 +53,6 @@ export class Summary {
   }
 
   #age(now) {
-    const [age, ms] = [this.element.querySelector(".age"), now - this.record.time_stamp];
-    const text = ms < 1000 ? "just now" : `${duration(ms - (ms % 1000))} ago`;
-    if (age.textContent !== text) age.textContent = text;
+    put(this.element.querySelector(".age"), age(now - this.record.time_stamp));
   }
 }

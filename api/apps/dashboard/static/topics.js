@@ -1,6 +1,7 @@
 // The list of topics with their unread counts. The browser remembers which records it has shown, not a time
 // or a cursor: a record may arrive long after its time stamp, and cursors end with a restart.
 
+import { addressOf, navigate, onNavigate } from "./address.js";
 import { ask } from "./ask.js";
 import { $ } from "./dom.js";
 import { count, plural, visible } from "./format.js";
@@ -48,7 +49,7 @@ export class Topics {
       this.read = load();
       this.#draw();
     });
-    feed.onFilter = () => this.#draw();
+    onNavigate(() => this.#draw());
     this.#draw();
   }
 
@@ -133,11 +134,12 @@ export class Topics {
   #add(prefix, at) {
     const item = $("topic").content.firstElementChild.cloneNode(true);
     item.querySelector(".name").textContent = prefix ? visible(prefix.slice(0, -1) || prefix) : "All";
-    item.firstChild.href = prefix ? `/?${new URLSearchParams({ prefix })}` : "/";
+    item.firstChild.href = addressOf({ prefix });
     item.firstChild.addEventListener("click", (event) => {
       if (event.ctrlKey || event.metaKey || event.shiftKey) return;
       event.preventDefault();
-      this.feed.open(prefix);
+      navigate({ prefix, search: "" });
+      $("feed-body").scrollTop = 0;
     });
     this.items.set(prefix, item);
     return $("topics-list").insertBefore(item, $("topics-list").children[at] ?? null);

@@ -1,9 +1,11 @@
 // The panel of values: each series whose newest value is a number, with its plot. The node lists only as many
 // as the panel shows, and only those on the screen ask for a plot.
 
+import { fragmentOf } from "./address.js";
 import { ask } from "./ask.js";
 import { $ } from "./dom.js";
-import { duration, visible } from "./format.js";
+import { age, visible } from "./format.js";
+import { put } from "./list.js";
 import { Plot, make, numberIn } from "./plot.js";
 import { nameOf } from "./series.js";
 
@@ -16,6 +18,8 @@ const ASK_MS = { changed: 1000, quiet: 5000 };
  * The node reads every value for a plot, so a long series is plotted less often: 10,000 values once a minute.
  */
 const PLOT_MS_PER_VALUE = 6;
+const PLOT_POINTS = 120;
+const PLOT_TIMEOUT_MS = 60_000;
 
 /** @param {{now: () => number}} node */
 export function start(node) {
@@ -104,7 +108,7 @@ class Value {
   asking = false;
   /** The node's last plot. Until the next, `tail` is one more point that stands for all newer values. */
   plotted = { points: [], unit: "", version: "", at: -Infinity };
-  /** @type {?{time_stamp: number, low: number, high: number}} */
+  /** @type {?import("./plot.js").Point} */
   tail = null;
   latest = { time_stamp: 0, value: 0, unit: "", count: 0, version: "" };
   plot = new Plot();
@@ -114,7 +118,11 @@ class Value {
   constructor(name, node) {
     this.name = name;
     this.node = node;
-    this.element = make("li", "", make("h3", "", visible(name)), this.current, this.age, this.plot.element);
+    const link = Object.assign(make("a", "", visible(name)), {
+      href: fragmentOf({ name }),
+      ariaHasPopup: "dialog",
+    });
+    this.element = make("li", "", make("h3", "", link), this.current, this.age, this.plot.element);
     this.element.dataset.name = name;
   }
 
@@ -147,7 +155,8 @@ class Value {
       return;
     this.asking = true;
     try {
-      const { points, unit = "" } = await ask(`/v1/plots/${encodeURIComponent(this.name)}`);
+      const path = `/v1/plots/${encodeURIComponent(this.name)}?points=${PLOT_POINTS}`;
+      const { points, unit = "" } = await ask(path, PLOT_TIMEOUT_MS);
       Object.assign(this, { plotted: { points, unit, version, at: performance.now() }, tail: null });
       this.#draw();
     } catch {
@@ -158,21 +167,20 @@ class Value {
   }
 
   #age() {
-    const ms = this.node.now() - this.latest.time_stamp;
-    const text = ms < 1000 ? "just now" : `${duration(ms - (ms % 1000))} ago`;
-    if (this.age.textContent !== text) this.age.textContent = text;
+    put(this.age, age(this.node.now() - this.latest.time_stamp));
   }
 
   #draw() {
     const { time_stamp, value, unit, count } = this.latest;
-    /** @type {{time_stamp: number, low: number, high: number}[]} */
+    /** @type {import("./plot.js").Point[]} */
     const points = count < 2 || unit !== this.plotted.unit ? [] : [...this.plotted.points];
-    if (time_stamp > (points.at(-1)?.time_stamp ?? Infinity)) {
-      this.tail = {
-        time_stamp,
-        low: Math.min(value, this.tail?.low ?? value),
-        high: Math.max(value, this.tail?.high ?? value),
-      };
+    const end = points.at(-1)?.time_stamp ?? Infinity;
+    if (time_stamp > end) {
+      // The panel does not see every value, so only the node's next plot can tell of a gap.
+      this.tail ??= { first_at: end, time_stamp, low: Infinity, low_at: 0, high: -Infinity, high_at: 0 };
+      this.tail.time_stamp = time_stamp;
+      if (value < this.tail.low) Object.assign(this.tail, { low: value, low_at: time_stamp });
+      if (value > this.tail.high) Object.assign(this.tail, { high: value, high_at: time_stamp });
       points.push(this.tail);
     }
     this.plot.draw(points, unit, this.node.now());

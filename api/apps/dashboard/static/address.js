@@ -1,0 +1,44 @@
+// The page's address says what it shows: `/?prefix=home/&search=open` filters the records, and `#name=NAME`
+// or `#check=NAME` opens a dialog above them. The path is always `/`, because any other could be a topic.
+
+const listeners = [];
+
+/** Return the view that the address names. A missing part is an empty string. */
+export function currentView() {
+  const query = new URLSearchParams(location.search);
+  const fragment = new URLSearchParams(location.hash.slice(1));
+  return {
+    prefix: query.get("prefix") ?? "",
+    search: query.get("search") ?? "",
+    name: fragment.get("name") ?? "",
+    check: fragment.get("check") ?? "",
+  };
+}
+
+export function addressOf({ prefix = "", search = "", name = "", check = "" }) {
+  return `/${encoded("?", { prefix, search })}${fragmentOf({ name, check })}`;
+}
+
+/** Return a relative link to a dialog. It keeps the filter of the records. */
+export function fragmentOf(parts) {
+  return encoded("#", parts);
+}
+
+function encoded(sign, parts) {
+  const pairs = Object.entries(parts).filter(([, value]) => value);
+  return pairs.length ? `${sign}${new URLSearchParams(pairs)}` : "";
+}
+
+/** Change these parts of the view. Without `replace`, the browser's Back returns to the view before. */
+export function navigate(parts, { replace = false } = {}) {
+  const address = addressOf({ ...currentView(), ...parts });
+  if (replace || address === addressOf(currentView())) history.replaceState(null, "", address);
+  else history.pushState(null, "", address);
+  for (const listener of listeners) listener();
+}
+
+/** Call `listener` whenever the view may have changed. */
+export function onNavigate(listener) {
+  listeners.push(listener);
+  addEventListener("popstate", listener);
+}

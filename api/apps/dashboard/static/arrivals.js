@@ -1,0 +1,100 @@
+// Passes on each record that was posted since the page opened, once. A restart of the node breaks the feed,
+// so the records of that time are fetched afterwards.
+
+import { PRIORITIES, priorityName } from "./format.js";
+import { isValue } from "./series.js";
+import { PAGE } from "./session.js";
+
+/** A missed record can be older than the last one seen, if its link or its sender's clock is slow. */
+const OVERLAP_MS = 5 * 60_000;
+/** How many records to remember for each priority. So a flood of ordinary ones displaces no urgent one. */
+const SEEN_MAX = 5000;
+const PAGE_RECORDS = 1000;
+const RETRY_MS = 1000;
+
+export class Arrivals {
+  openedAt = Date.now();
+  newestStamp = 0;
+  /** @type {?number} The time from which records may be missing, until they have been fetched. */
+  missedSince = null;
+  fetching = new AbortController();
+  /** By priority: the time stamps by digest, and the highest one that was forgotten. */
+  seen = Object.fromEntries(PRIORITIES.map((name) => [name, { stamps: new Map(), forgotten: 0 }]));
+
+  /**
+   * @param {{now: () => number, offsetMs: number}} node
+   * @param {(records: Record<string, any>[]) => void} onRecords
+   */
+  constructor(node, onRecords) {
+    this.node = node;
+    this.onRecords = onRecords;
+  }
+
+  /** Call it when a subscription begins. `hasGap` is true unless it continues from a cursor. */
+  subscribed(hasGap) {
+    if (hasGap) this.missedSince ??= Math.max(this.#start(), this.newestStamp - OVERLAP_MS);
+    if (this.missedSince === null) return;
+    this.fetching.abort();
+    this.fetching = new AbortController();
+    this.#fetchMissed(String(Math.floor(this.missedSince)), this.fetching.signal);
+  }
+
+  add(records) {
+    const fresh = [];
+    for (const record of records) {
+      const { stamps } = this.#seenLike(record);
+      if (!isValue(record) || record.time_stamp < this.#start() || stamps.has(record.digest)) continue;
+      stamps.set(record.digest, record.time_stamp);
+      this.newestStamp = Math.min(Math.max(this.newestStamp, record.time_stamp), this.node.now());
+      fresh.push(record);
+    }
+    if (this.missedSince === null) this.#forget(); // Until then, any of them may come again.
+    this.onRecords(fresh);
+  }
+
+  async #fetchMissed(since, signal) {
+    while (!signal.aborted) {
+      const page = await fetchPage(since, signal);
+      if (!page) {
+        await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+        continue;
+      }
+      this.add(page.records.filter((record) => record.time_stamp > this.#seenLike(record).forgotten));
+      if (!page.more) {
+        this.missedSince = null;
+        return;
+      }
+      since = page.next;
+    }
+  }
+
+  /** Return when the page opened, by the node's clock. */
+  #start() {
+    return this.openedAt + this.node.offsetMs;
+  }
+
+  #seenLike(record) {
+    return this.seen[priorityName(record.attributes?.priority) ?? "default"];
+  }
+
+  #forget() {
+    for (const seen of Object.values(this.seen)) {
+      for (const [digest, stamp] of seen.stamps) {
+        if (seen.stamps.size <= SEEN_MAX) break;
+        seen.stamps.delete(digest);
+        seen.forgotten = Math.max(seen.forgotten, stamp);
+      }
+    }
+  }
+}
+
+/** Return a page of records, or null if the node is gone, busy or still catching up. */
+async function fetchPage(since, signal) {
+  try {
+    const headers = { ...PAGE, prefer: "caught-up" };
+    const answer = await fetch(`/v1/records?since=${since}&limit=${PAGE_RECORDS}`, { headers, signal });
+    return answer.ok ? await answer.json() : null;
+  } catch {
+    return null;
+  }
+}

@@ -1,0 +1,126 @@
+// The dialog that shows the day of one name: a plot if it has numbers, and its values, a page at a time.
+
+import { askAbout } from "./ask.js";
+import { Chart } from "./chart.js";
+import { addDialog, keepLoading } from "./dialog.js";
+import { element, hasSelection } from "./dom.js";
+import { filePath, manifestIn } from "./file.js";
+import { age, bytes, clock, payload, visible } from "./format.js";
+import { put } from "./list.js";
+import { make, numberIn } from "./plot.js";
+
+const PAGE_VALUES = 100;
+/** About one point for each pixel of the widest plot. */
+const PLOT_POINTS = 800;
+/** The node reads every value for a plot. With this pause, an open dialog takes 5 % of its time. */
+const PLOT_PAUSE_FACTOR = 20;
+/** A page of 1 MiB needs over two minutes at 64 kbit/s. */
+const TIMEOUT_MS = 180_000;
+/** A longer text is cut, and links to its record. */
+const TEXT_CHARS = 400;
+
+/** @param {{now: () => number}} node */
+export function start(node) {
+  addDialog("history", "name", (name, closed) => new NameHistory(name, node.now, closed).parts);
+}
+
+class NameHistory {
+  /** @type {string[]} The `before` of each page after the first, up to the one that is shown. */
+  cursors = [];
+  next = "";
+  drawn = "";
+  hasNumbers = false;
+  plotState = "Loading the plot …";
+  latest = make("p", "muted", "Loading …");
+  trouble = element("p", { className: "warning", role: "status" });
+  plotNote = element("p", { className: "plot-note", role: "status", hidden: true });
+  rows = element("tbody");
+  newer = element(
+    "button",
+    { className: "quiet", onclick: () => this.#turn(this.cursors.slice(0, -1)) },
+    "Newer",
+  );
+  older = element(
+    "button",
+    { className: "quiet", onclick: () => this.#turn([...this.cursors, this.next]) },
+    "Older",
+  );
+  pager = make("div", "pager", this.newer, this.older);
+
+  constructor(name, now, closed) {
+    this.name = name;
+    this.now = now;
+    this.chart = new Chart(now);
+    const head = element(
+      "thead",
+      {},
+      element("tr", {}, element("th", {}, "Time"), element("th", {}, "Value")),
+    );
+    this.table = element("table", { tabIndex: -1, ariaLabel: "Values, newest first" }, head, this.rows);
+    this.list = element("div", { hidden: true }, this.table, this.pager);
+    this.parts = [this.latest, this.trouble, this.plotNote, this.chart.element, this.list];
+    keepLoading(() => hasSelection(this.rows) || this.#loadPage(), closed);
+    keepLoading(() => this.#loadPlot(), closed, PLOT_PAUSE_FACTOR);
+  }
+
+  async #turn(cursors) {
+    this.cursors = cursors;
+    this.newer.disabled = this.older.disabled = true;
+    await this.#loadPage();
+    this.table.focus({ preventScroll: true });
+    this.table.scrollIntoView();
+  }
+
+  async #loadPage() {
+    const before = this.cursors.at(-1);
+    const query = { history: 1, limit: PAGE_VALUES, ...(before && { before }) };
+    const { body, trouble } = await askAbout("series", this.name, query, TIMEOUT_MS);
+    if (before !== this.cursors.at(-1)) return;
+    const values = body?.records ?? [];
+    put(this.trouble, visible(trouble));
+    if (!values.length) put(this.latest, "");
+    else if (before) put(this.latest, `Values up to ${clock(values[0].time_stamp, this.now())}`);
+    else put(this.latest, `Last value ${age(this.now() - values[0].time_stamp)}`);
+    this.next = body?.next ?? "";
+    this.list.hidden = !body;
+    this.pager.hidden = !before && !this.next;
+    this.newer.disabled = !before;
+    this.older.disabled = !this.next;
+    this.hasNumbers = values.some(numberIn);
+    this.#showPlotState();
+    // Drawing the same rows again would take the focus from their links. At midnight, times get their date.
+    const key = [new Date(this.now()).getDate(), ...values.map(({ digest }) => digest)].join();
+    if (key !== this.drawn) this.rows.replaceChildren(...values.map((value) => rowOf(value, this.now())));
+    this.drawn = key;
+  }
+
+  async #loadPlot() {
+    const { body, trouble } = await askAbout("plots", this.name, { points: PLOT_POINTS }, TIMEOUT_MS);
+    this.plotState = trouble && `The plot could not be loaded. ${trouble}`;
+    this.#showPlotState();
+    this.chart.draw(body?.points ?? [], body?.unit ?? "");
+  }
+
+  #showPlotState() {
+    this.plotNote.hidden = !this.hasNumbers || !this.plotState;
+    put(this.plotNote, visible(this.plotState));
+  }
+}
+
+function rowOf(record, now) {
+  const title = record.attributes?.title;
+  const value = element("td", {}, ...contentOf(record));
+  if (title) value.prepend(element("strong", {}, visible(title)), "\n");
+  return element("tr", {}, element("td", {}, clock(record.time_stamp, now)), value);
+}
+
+function contentOf(record) {
+  const { id, raw } = record;
+  const file = manifestIn(record);
+  if (file)
+    return [element("a", { href: filePath(id), download: "" }, visible(file.name)), ` · ${bytes(file.size)}`];
+  const text = payload(raw.slice(0, TEXT_CHARS), "auto", { indents: false });
+  if (raw.length <= TEXT_CHARS) return [text];
+  const href = `/v1/records/${encodeURIComponent(id)}`;
+  return [`${text} … `, element("a", { href, target: "_blank" }, "Open the whole record")];
+}
