@@ -16,7 +16,9 @@ from tests.programs import running
 
 pytestmark = pytest.mark.heavy
 
-FASTAPI, DJANGO, GUNICORN = re.findall(r"```py\n(.*?)```", (ROOT / "docs/services.md").read_text(), re.DOTALL)
+FASTAPI, FASTAPI_TEST, DJANGO, GUNICORN = re.findall(
+    r"```py\n(.*?)```", (ROOT / "docs/services.md").read_text(), re.DOTALL
+)
 
 # The rest of a Django project. It shares its table with the FastAPI service.
 MODELS = """
@@ -54,6 +56,13 @@ def ask(port, method, query=""):
         connection.request(method, f"/settings/sale{query}")
         response = connection.getresponse()
         return response.status, json.loads(response.read())
+
+
+def test_the_fastapi_service_passes_its_own_test(tmp_path):
+    (tmp_path / "shop.py").write_text(FASTAPI)
+    (tmp_path / "test_shop.py").write_text(FASTAPI_TEST)
+    with chdir(tmp_path), running(sys.executable, "-m", "pytest", PYTHONPATH=str(ROOT)) as tests:
+        tests.wait_for("1 passed")
 
 
 def test_both_services_outlive_a_late_start_a_replaced_token_and_a_restart(tmp_path):
