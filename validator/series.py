@@ -125,6 +125,12 @@ def rank_of(record: Record) -> Rank:
     return record.time_stamp if planned is None else int(planned[1]), record.digest
 
 
+def rank_in(attributes: Mapping[str, str], time_stamp: int, hex_digest: str) -> Rank:
+    """Return the rank like `rank_of`, from the fields that a client gets."""
+    planned = _PLANNED.search(f"planned: {attributes.get('planned', '')}\n")
+    return time_stamp if planned is None else int(planned[1]), bytes.fromhex(hex_digest)
+
+
 def follows_from_plan(record: Record) -> bool:
     """Whether this is a plan's message, a copy of a plan, or an empty plan."""
     if record.id.startswith(PLAN_PREFIX):

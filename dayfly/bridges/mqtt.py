@@ -134,12 +134,13 @@ class MqttBridge:
                 if each.connection is self._connection and self._up.is_set():
                     self._mqtt.ack(each.mid, each.qos)
 
-    async def send(self, record: ReceivedRecord) -> Failure | None:
-        """Publish a record if it belongs to a topic of the bridge. Wait until the broker has it."""
+    def topic_of(self, record: ReceivedRecord) -> str:
+        """Return the topic for a record of the feed. See `BridgeRules.outgoing_topic`."""
+        return self._rules.outgoing_topic(record, self._filters)
+
+    async def publish(self, topic: str, record: ReceivedRecord) -> Failure | None:
+        """Publish a record, and wait until the broker has it."""
         try:
-            topic = self._rules.outgoing_topic(record, self._filters)
-            if not topic:
-                return None
             return await trio.to_thread.run_sync(self._publish, topic, record, abandon_on_cancel=True)
         except ValueError as error:
             return Failure(str(error).rstrip("."), final=True)
@@ -204,7 +205,7 @@ class MqttBridge:
             return
         if isinstance(sock := mqtt.socket(), socket.socket):
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._mqtt.forget_unacknowledged()  # `send` is called again, and obeys the new limits
+        self._mqtt.forget_unacknowledged()  # `publish` is called again, and obeys the new limits
         self._connection = _Connection(props)
         if not self._connection.qos:
             self._report("the broker allows only QoS 0, so it confirms nothing, and messages can get lost")

@@ -52,15 +52,22 @@ class SinkRunner:
                 reading.start_soon(self._cancel_at_stop, reading.cancel_scope)
                 while batch := await wait_for_batch():
                     for delivery in batch:
-                        if delivery.record is not None:
-                            await self._free.acquire()
-                            running.start_soon(self._process, delivery, delivery.record)
+                        await self._start(delivery, running)
                 reading.cancel_scope.cancel()
             if self._stopping.is_set():
                 running.cancel_scope.deadline = trio.current_time() + SINK_STOP_S
+            await self._finish()
 
     def stop(self) -> None:
         self._stopping.set()
+
+    async def _start(self, delivery: Delivery, running: trio.Nursery) -> None:
+        if delivery.record is not None:
+            await self._free.acquire()
+            running.start_soon(self._process, delivery, delivery.record)
+
+    async def _finish(self) -> None:
+        """Do a subclass's last work, within the grace period of a stop."""
 
     async def _cancel_at_stop(self, scope: trio.CancelScope) -> None:
         await self._stopping.wait()

@@ -17,7 +17,7 @@ import click
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import node_options
 from dayfly.cli.watch import since_option, state_option
-from node.client import BadOption, Client, NodeRefused, ReceivedRecord
+from node.client import BadOption, Client, NodeRefused
 from node.client.request import secret_option
 from node.client.selection import Selection
 from node.inputs.names import UNSAFE
@@ -27,8 +27,7 @@ from node.settings.certificates import trusting
 if TYPE_CHECKING:
     from dayfly.bridges.mqtt import Broker
     from dayfly.bridges.nats_connection import Servers
-    from dayfly.bridges.sink import BatchSink
-    from node.delivery.sink import Sink
+    from dayfly.cli.watch_run import AnySink
 
 FILTER_BYTES_MAX = 1024
 
@@ -99,7 +98,7 @@ def bridge(
     JetStream stream. For TLS, write mqtts:// or tls://.
 
     A message on alerts/door (in NATS: alerts.door) becomes a record whose id begins with alerts/door/, and
-    the other way round. With --state, a restart of the bridge loses no record.
+    the other way round. With --state, a restart of the bridge loses only the records that expire meanwhile.
     """
     protocol = "nats" if url.lower().startswith(("nats://", "tls://")) else "mqtt"
     if name is None:
@@ -150,14 +149,14 @@ class _Options(NamedTuple):
 
 class _Connected(NamedTuple):
     address: str
-    sink: "Sink[ReceivedRecord] | BatchSink"
+    sink: "AnySink"
     carry_in: Callable[[], None]
 
 
 def _connect_mqtt(options: _Options, client: Client) -> _Connected:
+    from dayfly.bridges.corrections import CorrectingSink
     from dayfly.bridges.mqtt import MqttBridge
     from dayfly.bridges.rules import BridgeRules
-    from node.delivery.sink import Sink
 
     nodes = [address.node for address in client.addresses]
     default_id = _id_from(
@@ -167,7 +166,8 @@ def _connect_mqtt(options: _Options, client: Client) -> _Connected:
     rules = BridgeRules(options.name, client.show("/v1/node")["limits"]["ttl_ms"])
     mqtt = MqttBridge(broker, options.topics, rules, now_ms, tell)
     mqtt.connect(receives=options.receives)
-    return _Connected(f"{broker.host}:{broker.port}", Sink(mqtt.send), partial(mqtt.carry_in, client))
+    sink = CorrectingSink(client, mqtt.topic_of, mqtt.publish)
+    return _Connected(f"{broker.host}:{broker.port}", sink, partial(mqtt.carry_in, client))
 
 
 def _connect_nats(options: _Options, client: Client) -> _Connected:

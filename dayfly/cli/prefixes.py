@@ -1,22 +1,16 @@
 """Warnings of a likely mistake in `--prefix` or `--name`. The click callbacks leave the value as it is."""
 
-from contextlib import suppress
 from functools import partial
-from itertools import islice
 
 import click
 
-from dayfly.cli.clock import now_ms
 from dayfly.cli.options import text_to_send
-from node.client import Client, DayflyError
+from node.client import Client
+from node.client.missed_names import missed_names
 from node.client.selection import Selection, start_of_ids
-from node.client.series import SeriesRequests
 from node.inputs.prefix import prefix_warning
 from node.process.terminal import warn
 from node.system import shell_line
-
-# How many names under a prefix are looked at for a warning. Each comes with its newest value.
-_NAMES_MAX = 10
 
 
 def _checked(ctx: click.Context, param: click.Parameter, value: str | None, *, makes_ids: bool) -> str | None:
@@ -46,25 +40,7 @@ def names_to_read(ctx: click.Context, param: click.Parameter, names: tuple[str, 
     return names
 
 
-def warn_of_missed_names(client: Client, selection: Selection, *, advises_name: bool) -> None:
-    """Warn of each prefix that selects a name but not the ids of its values, as `home/temp` does.
-
-    This asks the node, but only about a prefix that can have this mistake. It raises no error of a request.
-    """
-    for prefix in selection.prefixes:
-        ids = start_of_ids(prefix)
-        if ids.startswith(selection.prefixes):
-            continue
-        name = _missed_name(client, selection, prefix)
-        if name:
-            fix = shell_line(["--name", name] if advises_name else ["--prefix", ids])
-            warn(f"the prefix {prefix!r} misses the values of {name!r}, whose ids are {ids}ID; write {fix}")
-
-
-def _missed_name(client: Client, selection: Selection, prefix: str) -> str:
-    with suppress(DayflyError):
-        rows = SeriesRequests(client.ask, now_ms).listing(prefix, waiting=False, limit=_NAMES_MAX)
-        for row in islice(rows, _NAMES_MAX):
-            if row.name not in selection.names and not start_of_ids(row.name).startswith(prefix):
-                return row.name
-    return ""
+def warn_of_missed_names(client: Client, selection: Selection) -> None:
+    """Warn of each prefix of a listing that selects a name but not the ids of its values."""
+    for missed in missed_names(client, selection):
+        warn(missed.warning(shell_line(["--prefix", start_of_ids(missed.prefix)])))

@@ -1,7 +1,8 @@
 """`dayfly list`."""
 
 import shutil
-from collections.abc import Iterator, Sequence
+import sys
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Any, Literal
@@ -19,7 +20,7 @@ from dayfly.cli.table import byte_size, print_table, time_span
 from node.client import Client, FileView, NodeRefused, Pause, ReceivedRecord
 from node.client.listing import listed
 from node.client.selection import Selection
-from node.process.terminal import EXIT_USAGE, end, shown_json
+from node.process.terminal import EXIT_USAGE, end, json_escaper
 
 
 @click.command("list")
@@ -95,11 +96,21 @@ def list_records(
     )
     found = reversed([*items]) if limit else items
     if as_json:
-        for line, _ in found:
-            click.echo(shown_json(line))
+        _print_json(line for line, _ in found)
     else:
         _print_fitting(what, [item for _, item in found], fitting)
-    warn_of_missed_names(client, selection, advises_name=False)
+    warn_of_missed_names(client, selection)
+
+
+def _print_json(lines: Iterable[bytes]) -> None:
+    """Write through the buffer of stdout, because a flush would cost as much as reading the line."""
+    escape = json_escaper()
+    output = sys.stdout.buffer
+    try:
+        for line in lines:
+            output.write(escape(line) + b"\n")
+    finally:
+        output.flush()
 
 
 def _print_fitting(what: Literal["records", "files"], items: Sequence[Any], fitting: int | None) -> None:
@@ -121,8 +132,7 @@ def _list_waiting(client: Client, prefixes: tuple[str, ...], as_json: bool) -> N
             pauses = [pause for pause in client.pauses() if pause.name.startswith(prefixes)]
         print_waiting([*rows.values()], pauses, now_ms())
         return
-    for row in rows.values():
-        click.echo(shown_json(msgspec.json.encode(row)))
+    _print_json(map(msgspec.json.encode, rows.values()))
 
 
 def _list_folded(
@@ -149,7 +159,7 @@ def _list_folded(
     if more and read_max:
         click.echo("There are older records. To see them, use --last N or --search TEXT.")
     if since:
-        warn_of_missed_names(client, selection, advises_name=False)
+        warn_of_missed_names(client, selection)
 
 
 def _print_records(rows: Sequence[tuple[str, ReceivedRecord]]) -> None:

@@ -6,13 +6,23 @@ from pathlib import Path
 from typing import NoReturn
 
 import click
+from click.core import ParameterSource
 
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
-from dayfly.cli.prefixes import names_to_read, prefixes_to_read, warn_of_missed_names
+from dayfly.cli.prefixes import names_to_read, prefixes_to_read
 from node.client import Client
 from node.client.selection import Selection, start_of_ids
 from node.process.terminal import EXIT_USAGE, end
+from node.system import shell_line
+
+# The parameters that `--current` refuses, each with the reason.
+_NOT_WITH_CURRENT = {
+    "prefixes": "takes whole names; write --name instead of --prefix",
+    "since": "begins with the current value; leave out --since",
+    "state": "begins with the current value; leave out --state",
+    "parallel": "must keep the order of the values; leave out --parallel",
+}
 
 since_option = click.option(
     "--since",
@@ -46,6 +56,11 @@ state_option = click.option(
     metavar="NAME",
     help="Follow one value, file or check. Can be repeated, and adds to --prefix.",
 )
+@click.option(
+    "--current",
+    is_flag=True,
+    help="With --name: pass on the current value, at the start and at each change. Skip outdated ones.",
+)
 @since_option
 @state_option
 @click.option("--post", "url", metavar="URL", help="Post each record to this webhook, as JSON.")
@@ -75,6 +90,7 @@ def watch(
     command: tuple[str, ...],
     prefixes: tuple[str, ...],
     names: tuple[str, ...],
+    current: bool,
     since: str,
     state: Path | None,
     url: str | None,
@@ -90,7 +106,7 @@ def watch(
     \b
     dayfly watch
     dayfly watch --prefix alerts/ --prefix deploys/
-    dayfly watch --name home/temp -- ./on-change
+    dayfly watch --name home/temp --current -- ./on-change
     dayfly watch --state seen.json -- ./on-record
     dayfly watch --state seen.json --post https://example.org/hook
 
@@ -105,17 +121,31 @@ def watch(
         end("give a command or --post, not both", EXIT_USAGE)
     if url is None and (only_text or secret):
         end("--plain and --secret work only with --post", EXIT_USAGE)
+    if current:
+        _check_for_current(names)
     selection = Selection(prefixes, names) if prefixes or names else Selection("")
     from dayfly.bridges.webhook import Webhook
-    from dayfly.cli.watch_run import run_program, run_watch
+    from dayfly.cli.watch_run import run_current, run_program, run_watch
     from node.delivery.sink import Sink
 
     # By its path, because Windows finds only .exe files by their name, and no .cmd.
     sink = Sink(partial(run_program, (program, *command[1:])), parallel, retries) if program else None
     if url is not None:
         sink = Sink(Webhook(url, secret, now_ms, plain=only_text).send, parallel, retries)
-    advise = partial(warn_of_missed_names, client, selection, advises_name=True)
-    run_watch(client, since, selection, state, sink, as_json=wants_json(as_json), after_start=advise)
+    if current:
+        run_current(client, selection, sink, as_json=wants_json(as_json))
+        return
+    client.transport.name_argument = lambda name: shell_line(["--name", name])
+    run_watch(client, since, selection, state, sink, as_json=wants_json(as_json))
+
+
+def _check_for_current(names: tuple[str, ...]) -> None:
+    context = click.get_current_context()
+    for parameter, reason in _NOT_WITH_CURRENT.items():
+        if context.get_parameter_source(parameter) is not ParameterSource.DEFAULT:
+            end(f"--current {reason}", EXIT_USAGE)
+    if not names:
+        end("--current needs a name, as in --name home/temp", EXIT_USAGE)
 
 
 def _refuse_missing_program(command: tuple[str, ...]) -> NoReturn:

@@ -19,18 +19,21 @@ import click
 import msgspec
 import trio
 
+from dayfly.bridges.corrections import CorrectingRunner, CorrectingSink
 from dayfly.bridges.sink import BatchRunner, BatchSink, BridgeError, SinkRunner, run_command
 from dayfly.cli.attributes import headline
 from eventbus.wakeup import Wakeup
 from node.client import Client, ReceivedRecord
-from node.client.async_watch import AsyncWatch
+from node.client.async_watch import AsyncValueWatch, AsyncWatch
 from node.client.progress import Delivery, Progress
+from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.selection import Selection
 from node.client.state_file import StateFile
+from node.client.value_watch import NamedValueWatch
 from node.delivery.failure import Failure
 from node.delivery.sink import Sink
 from node.inputs.names import plain
-from node.process.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, end, first_error, shown_json, tell
+from node.process.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, end, first_error, json_escaper, tell
 from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS, has_lost_reader
 from validator.series import name_in
 
@@ -46,17 +49,18 @@ _BATCH_GC_THRESHOLD = 50_000
 
 _SIGNALS = (*STOP_SIGNALS, *HANGUP_SIGNALS, *QUIT_SIGNALS)
 
+AnySink = Sink[ReceivedRecord] | BatchSink | CorrectingSink
+
 
 def run_watch(
     client: Client,
     since: str,
     selection: Selection,
     state: Path | None,
-    sink: Sink[ReceivedRecord] | BatchSink | None,
+    sink: AnySink | None,
     *,
     as_json: bool = False,
     beside: Callable[[], None] | None = None,
-    after_start: Callable[[], None] | None = None,
 ) -> None:
     """Pass new records to `sink`, or print them if it is None, until a signal arrives.
 
@@ -64,7 +68,6 @@ def run_watch(
 
     Args:
         beside: runs in a thread meanwhile, and its error ends the watch.
-        after_start: does the same, but only once a node has answered, so that it cannot delay the start.
     """
     if isinstance(sink, BatchSink):
         gc.set_threshold(_BATCH_GC_THRESHOLD)
@@ -78,9 +81,21 @@ def run_watch(
     watch.report = tell
     # Any other `since` is not saved: the next run has it on its command line, perhaps with a typo corrected.
     progress = Progress(watch.state() if since == "now" else resume)
-    run = _WatchRun(AsyncWatch(watch), progress, file, as_json)
+    _run(_WatchRun(AsyncWatch(watch), progress, file, as_json), sink, beside)
+
+
+def run_current(
+    client: Client, selection: Selection, sink: Sink[ReceivedRecord] | None, *, as_json: bool
+) -> None:
+    """Do what `run_watch` does, for the current value of each name: at the start, and at each change."""
+    watch = NamedValueWatch(client.addresses, selection, client.transport, RESPONSE_TIMEOUT_S)
+    watch.report = tell
+    _run(_WatchRun(_CurrentValues(watch), Progress(None), None, as_json), sink, None)
+
+
+def _run(run: "_WatchRun", sink: AnySink | None, beside: Callable[[], None] | None) -> None:
     try:
-        trio.run(run.follow, sink, beside, after_start)
+        trio.run(run.follow, sink, beside)
     except BaseExceptionGroup as group:
         if isinstance(first := first_error(group), BridgeError):
             end(str(first), EXIT_REFUSED)
@@ -106,31 +121,41 @@ async def run_program(command: Sequence[str], record: ReceivedRecord) -> Failure
     return failure
 
 
+class _CurrentValues(AsyncValueWatch):
+    async def wait_for_batch(self) -> list[Delivery]:
+        """Return the next value like `AsyncWatch.wait_for_batch`, and tell of the names that have none."""
+        async for name, record in self:
+            if record is not None:
+                return [Delivery(record, node="", cursor="")]
+            tell(f"{name} has no value; waiting for one")
+        return []
+
+
 class _WatchRun:
-    def __init__(self, watch: AsyncWatch, progress: Progress, state: StateFile | None, as_json: bool) -> None:
+    """Keeps `progress` only if there is a state file, because it hashes each record."""
+
+    def __init__(
+        self, watch: AsyncWatch | _CurrentValues, progress: Progress, state: StateFile | None, as_json: bool
+    ) -> None:
         self._watch = watch
         self._progress = progress
         self._state = state
         self._as_json = as_json
         self._changed = Wakeup()  # the state file is stale
-        self._started = trio.Event()
         self._idle_save_at_s = -math.inf
         self._save_error = ""
         self.stopped_by: int | None = None
         self.is_printing = False
 
-    async def follow(
-        self,
-        sink: Sink[ReceivedRecord] | BatchSink | None,
-        beside: Callable[[], None] | None,
-        after_start: Callable[[], None] | None,
-    ) -> None:
+    async def follow(self, sink: AnySink | None, beside: Callable[[], None] | None) -> None:
         await self._save()
         if self._save_error:
             sys.exit(EXIT_REFUSED)
         runner: SinkRunner | BatchRunner | None = None
         if isinstance(sink, BatchSink):
             runner = BatchRunner(sink, self._done)
+        elif isinstance(sink, CorrectingSink):
+            runner = CorrectingRunner(sink, self._done, _report_failure)
         elif sink is not None:
             runner = SinkRunner(sink, self._done, _report_failure)
         try:
@@ -139,8 +164,6 @@ class _WatchRun:
                     nursery.start_soon(self._keep_state)
                     if beside is not None:
                         nursery.start_soon(partial(trio.to_thread.run_sync, beside, abandon_on_cancel=True))
-                    if after_start is not None:
-                        nursery.start_soon(self._run_after_start, after_start)
                     if runner is None:
                         nursery.start_soon(self._end_without_reader)
                     await nursery.start(self._follow_signals, nursery, runner)
@@ -150,10 +173,6 @@ class _WatchRun:
             with trio.CancelScope(shield=True):
                 await self._save()
 
-    async def _run_after_start(self, function: Callable[[], None]) -> None:
-        await self._started.wait()
-        await trio.to_thread.run_sync(function, abandon_on_cancel=True)
-
     async def _end_without_reader(self) -> None:
         if await trio.to_thread.run_sync(partial(has_lost_reader, wait=True), abandon_on_cancel=True):
             # A cancellation could come between printing a record and counting it as done.
@@ -161,7 +180,8 @@ class _WatchRun:
 
     async def _wait_for_batch(self) -> list[Delivery]:
         batch = await self._watch.wait_for_batch()
-        self._started.set()
+        if self._state is None:
+            return batch
         for delivery in batch:
             self._progress.begin(delivery)
         if trio.current_time() >= self._idle_save_at_s:
@@ -170,8 +190,9 @@ class _WatchRun:
         return batch
 
     async def _print(self) -> None:
+        line = partial(_json_line, json_escaper()) if self._as_json else _text_line
         while batch := await self._wait_for_batch():
-            text = "".join(self._line(each.record) for each in batch if each.record is not None)
+            text = "".join(line(each.record) for each in batch if each.record is not None)
             if text:
                 # In a thread, so that a signal still ends the watch while stdout blocks.
                 self.is_printing = True
@@ -180,15 +201,8 @@ class _WatchRun:
             for delivery in batch:
                 self._done(delivery)
 
-    def _line(self, record: ReceivedRecord) -> str:
-        if self._as_json:
-            return shown_json(msgspec.json.encode(record)).decode() + "\n"
-        at = datetime.fromtimestamp(record.time_stamp / 1000).strftime("%H:%M:%S")
-        name = name_in(record.id, record.attributes.get("series", ""))
-        return f"{at}  {plain(name)}  {plain(headline(record))}\n"
-
     def _done(self, delivery: Delivery) -> None:
-        if not delivery.done:
+        if self._state is not None and not delivery.done:
             self._progress.done(delivery)
             self._changed.notify()
 
@@ -227,6 +241,16 @@ class _WatchRun:
             self._save_error = error.strerror or str(error)
             if self._save_error != before:
                 tell(f"cannot write {self._state.path}: {self._save_error}")
+
+
+def _json_line(escape: Callable[[bytes], bytes], record: ReceivedRecord) -> str:
+    return escape(msgspec.json.encode(record)).decode() + "\n"
+
+
+def _text_line(record: ReceivedRecord) -> str:
+    at = datetime.fromtimestamp(record.time_stamp / 1000).strftime("%H:%M:%S")
+    name = name_in(record.id, record.attributes.get("series", ""))
+    return f"{at}  {plain(name)}  {plain(headline(record))}\n"
 
 
 def _report_failure(record: ReceivedRecord, reason: str, skipped: bool) -> None:

@@ -55,6 +55,7 @@ class WatchState(msgspec.Struct, frozen=True):
         checkpoint: lets another node, or a restarted one, leave out what the program has processed.
         since, called_ms: until a node has given a cursor, the argument of `watch`, and the time of that call
             on the program's clock.
+        contact_ms: when the watch last read from a node, on that node's clock; 0 if that is unknown.
     """
 
     cursors: dict[str, str]
@@ -64,6 +65,7 @@ class WatchState(msgspec.Struct, frozen=True):
     checkpoint: str = ""
     since: str = ""
     called_ms: int = 0
+    contact_ms: int = 0
 
 
 class StreamEvent(msgspec.Struct):
@@ -93,6 +95,7 @@ class Delivery:
         done: the program has processed it.
         skipped: records from before the start of the watch; only in the first delivery.
         checkpoint: the checkpoint that this line carries, if any.
+        contact_ms: the node's time at which the line was read; only in the first delivery of a batch.
     """
 
     record: ReceivedRecord | None
@@ -101,6 +104,7 @@ class Delivery:
     done: bool = False
     skipped: Sequence[ReceivedRecord] = ()
     checkpoint: str = ""
+    contact_ms: int = 0
 
 
 class Seen:
@@ -340,6 +344,7 @@ class Progress:
         self._old_until_ms = 0 if resume is None else resume.old_until_ms
         self._blocks: list[tuple[int, str]] = []  # each with the time at which its last record expires
         self._checkpoint = "" if resume is None else resume.checkpoint
+        self._contact_ms = 0 if resume is None else resume.contact_ms
         self._start = resume if resume is not None and not resume.cursors else None
         self._loose = 0  # hashes that are in no block yet
         if resume is not None:
@@ -366,6 +371,7 @@ class Progress:
             first = self._open.popleft()
             _advance(self._cursors, first)
             self._checkpoint = first.checkpoint or self._checkpoint
+            self._contact_ms = first.contact_ms or self._contact_ms
 
     def state(self) -> WatchState:
         earlier = tuple(block for _, block in self._blocks)
@@ -375,7 +381,7 @@ class Progress:
 
     def position(self) -> WatchState:
         """Return the state without what only prevents repeats."""
-        state = WatchState(dict(self._cursors), checkpoint=self._checkpoint)
+        state = WatchState(dict(self._cursors), checkpoint=self._checkpoint, contact_ms=self._contact_ms)
         if self._start is not None and not state.cursors:
             return replace(state, since=self._start.since, called_ms=self._start.called_ms)
         return state

@@ -40,11 +40,14 @@ class Transport:
     """Threads may share a transport. After a fork or pickling, it begins anew. It need not be closed.
 
     Attributes:
-        warn: is given a sentence when an answer comes from a node that lacks records.
+        warn: is given a sentence when an answer comes from a node that lacks records, or when a watch
+            may miss some.
+        name_argument: returns how the user would ask a watch for a name, for such a sentence.
     """
 
     def __init__(self) -> None:
         self.warn: Callable[[str], None] = log_warning
+        self.name_argument: Callable[[str], str] = lambda name: f"names={name!r}"
         self._warned_s = -math.inf
         self._health = NodeHealth()
         self._open_pool()

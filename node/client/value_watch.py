@@ -1,4 +1,4 @@
-"""Follows the current values under a prefix.
+"""Follows the current values under a prefix, or of some names.
 
 The client never ranks values. An event only says which name to read again, and the node's answer counts.
 
@@ -14,7 +14,7 @@ The client never ranks values. An event only says which name to read again, and 
 import secrets
 import time
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import closing
 from random import Random
 from typing import NamedTuple
@@ -23,11 +23,11 @@ from node.client.encoding import record_path, with_query
 from node.client.prefetch import deadline_after
 from node.client.progress import NodeChoice, decode_event, decode_record
 from node.client.request import NodeAddress
-from node.client.selection import folder_of
+from node.client.selection import Selection, folder_of
 from node.client.series import is_from_old_node, series_path
 from node.client.stream import Streams
 from node.client.transport import Transport
-from node.client.watch import BaseWatch
+from node.client.watch import BaseWatch, check_rights
 from node.http_client.errors import NodeRefused
 from node.http_client.media_types import NDJSON
 from node.schema.records import ReceivedRecord
@@ -64,7 +64,7 @@ class ValueWatch(BaseWatch[Change]):
     ) -> None:
         choice = NodeChoice([each.node for each in addresses], Random(secrets.randbits(64)))
         streams = Streams(addresses, transport, timeout_s, choice, wait_for_node=wait_for_node)
-        super().__init__(streams, _Values(streams, prefix).changes)
+        super().__init__(streams, self._values(streams, prefix).changes)
         self._ready = deque[Change]()
         self._first_left: int | None = None  # pairs of the first pass in `_ready`; None until it has arrived
 
@@ -104,6 +104,25 @@ class ValueWatch(BaseWatch[Change]):
             self._first_left = len(self._ready)
         return is_open
 
+    def _values(self, streams: Streams, prefix: str) -> "_Values":
+        return _Values(streams, prefix)
+
+
+class NamedValueWatch(ValueWatch):
+    """Follows the current values of the names of `selection`, for `dayfly watch --current`.
+
+    Its first pass also has the names without a value. It raises NodeRefused for a name that it cannot read.
+    """
+
+    def __init__(
+        self, addresses: Sequence[NodeAddress], selection: Selection, transport: Transport, timeout_s: float
+    ) -> None:
+        self._selection = selection
+        super().__init__(addresses, "", transport, timeout_s)
+
+    def _values(self, streams: Streams, prefix: str) -> "_Values":
+        return _NamedValues(streams, self._selection)
+
 
 class _Version(NamedTuple):
     id: str
@@ -113,6 +132,10 @@ class _Version(NamedTuple):
 
 class _Values:
     """Reads values in the thread of the watch, and remembers which ones the program has been given."""
+
+    # The refusals that mean "no value". A record can have a name that is invalid, or that the token may not
+    # read.
+    _NO_VALUE: tuple[str, ...] = ("not-found", "retracted", "forbidden", "bad-id", "too-large")
 
     def __init__(self, streams: Streams, prefix: str) -> None:
         self._streams = streams
@@ -125,7 +148,7 @@ class _Values:
     def changes(self) -> Iterator[list[Change]]:
         """Yield the changes that the current node shows. The first list is a whole pass, even if empty."""
         reread_at_s = 0.0
-        with closing(self._streams.stream({"since": "now", "prefix": folder_of(self._prefix)})) as stream:
+        with closing(self._stream()) as stream:
             for lines in stream:
                 stale = self._stale_names(lines)
                 began_s = time.monotonic()
@@ -136,6 +159,12 @@ class _Values:
                     values = {name: self._read(name) for name in stale}
                 self._streams.choice.count_line()
                 yield [(name, values[name]) for name in sorted(values) if self._update(name, values[name])]
+
+    def _stream(self) -> Generator[list[bytes]]:
+        return self._streams.stream({"since": "now", "prefix": folder_of(self._prefix)})
+
+    def _wants(self, name: str) -> bool:
+        return name.startswith(self._prefix)
 
     def _stale_names(self, lines: list[bytes]) -> set[str] | None:
         """Return the names that these events may have changed, or None to read all."""
@@ -152,7 +181,7 @@ class _Values:
                     # Most likely our last read has overtaken the stream. With a read for each such event,
                     # we would never catch up with a name that changes quickly.
                     self._postponed.add(name)
-                elif name.startswith(self._prefix) and given != _version(record):
+                elif self._wants(name) and given != _version(record):
                     stale.add(name)
             elif event.event == "keepalive":
                 stale |= self._postponed
@@ -167,7 +196,7 @@ class _Values:
     def _note(self, record: ReceivedRecord) -> str:
         """Return the record's name, and remember the record if it is a delete."""
         name = name_in(record.id, record.attributes.get("series", ""))
-        if ending_in(record.attributes) == "delete" and name.startswith(self._prefix):
+        if ending_in(record.attributes) == "delete" and self._wants(name):
             self._deletes[record.id] = name
         return name
 
@@ -179,7 +208,7 @@ class _Values:
         with self._streams.get(path, {"accept": NDJSON, **_CAUGHT_UP}) as response:
             for _, record in response.items(ReceivedRecord):
                 name = self._note(record)
-                if name.startswith(self._prefix) and not ending_in(record.attributes):
+                if self._wants(name) and not ending_in(record.attributes):
                     values[name] = record
         # A long listing is no snapshot: it lacks a value that was uncovered after the listing had passed it.
         for name in self._given.keys() - values.keys():
@@ -195,8 +224,7 @@ class _Values:
             except NodeRefused as refused:
                 if is_from_old_node(refused):
                     continue
-                # A record can have a name that is invalid, or that the token may not read.
-                if refused.code in ("not-found", "retracted", "forbidden", "bad-id", "too-large"):
+                if refused.code in self._NO_VALUE:
                     break
                 raise
         return None
@@ -211,6 +239,37 @@ class _Values:
             self._given[name] = _version(record)
             self._names[record.id] = name
         return self._given.get(name) != before
+
+
+class _NamedValues(_Values):
+    """Reads each name by itself, so the other values of its folder cost nothing."""
+
+    _NO_VALUE = ("not-found", "retracted")
+
+    def __init__(self, streams: Streams, selection: Selection) -> None:
+        super().__init__(streams, "")
+        self._selection = selection
+        self._unreported = set(selection.names)
+
+    def _stream(self) -> Generator[list[bytes]]:
+        with closing(self._streams.stream({"since": "now", **self._selection.parameters})) as stream:
+            for number, lines in enumerate(stream):
+                if number == 0:
+                    check_rights(self._streams, self._selection)
+                yield lines
+
+    def _wants(self, name: str) -> bool:
+        return name in self._selection.names
+
+    def _read_all(self) -> dict[str, ReceivedRecord | None]:
+        # These reads show no deletes. If one from before this pass goes, the next pass finds what it hid.
+        self._deletes.clear()
+        return {name: self._read(name) for name in self._selection.names}
+
+    def _update(self, name: str, record: ReceivedRecord | None) -> bool:
+        is_first = name in self._unreported
+        self._unreported.discard(name)
+        return super()._update(name, record) or is_first
 
 
 def _version(record: ReceivedRecord) -> _Version:

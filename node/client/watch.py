@@ -2,6 +2,7 @@
 
 Its thread (`prefetch.py`) reads from one node after another (`stream.py`). `watch_start.py` finds where it
 begins, `selection.py` which records it wants, and `progress.py` where it continues and what it skips.
+`absence.py` and `missed_names.py` warn of records that it may not get.
 """
 
 import secrets
@@ -17,6 +18,8 @@ from typing import Any, Self, TypeVar
 
 import msgspec
 
+from node.client.absence import Absence
+from node.client.missed_names import NameAdvice
 from node.client.prefetch import Prefetch, deadline_after
 from node.client.progress import Delivery, Progress, StreamPosition, WatchState
 from node.client.request import RESPONSE_TIMEOUT_S, NodeAddress
@@ -140,10 +143,11 @@ class Watch(BaseWatch[ReceivedRecord]):
         nodes = [each.node for each in addresses]
         is_wanted = None if selection.is_exact else selection.has
         position = StreamPosition(nodes, start.state.since, resume, Random(secrets.randbits(64)), is_wanted)
-        streams = Streams(
-            addresses, transport or Transport(), timeout_s, position, wait_for_node=wait_for_node
-        )
-        super().__init__(streams, partial(_deliveries, streams, position, start, selection))
+        transport = transport or Transport()
+        streams = Streams(addresses, transport, timeout_s, position, wait_for_node=wait_for_node)
+        absence = Absence(resume, transport.warn)
+        advice = NameAdvice(addresses, transport, timeout_s, selection)
+        super().__init__(streams, partial(_deliveries, streams, position, start, selection, absence, advice))
         self.ready: deque[Delivery] = deque()
         self._progress = Progress(start.state)
         self._returned: Delivery | None = None  # It has left `ready`, and is not yet in `_progress`.
@@ -198,18 +202,31 @@ class Watch(BaseWatch[ReceivedRecord]):
 
 
 def _deliveries(
-    streams: Streams, position: StreamPosition, start: Start, selection: Selection
+    streams: Streams,
+    position: StreamPosition,
+    start: Start,
+    selection: Selection,
+    absence: Absence,
+    advice: NameAdvice,
 ) -> Iterator[list[Delivery]]:
     """Yield what the current node sends."""
-    if position.since == "now":
-        yield [position.begin(*start.resolve_now(streams, selection))]
+    begins_now = position.since == "now"
+    if begins_now:
+        first = position.begin(*start.resolve_now(streams, selection, absence))
+        first.contact_ms = absence.note_contact()
+        yield [first]
     since = start.from_call(position.since)
     query = {"since": since, **selection.parameters, "checkpoint": position.checkpoint or "new"}
     with closing(streams.stream(query)) as stream:
         for number, lines in enumerate(stream):
             # The stream is opened first, so that a wrong token gets the node's own refusal.
-            if number == 0 and not selection.is_exact:
-                _check_rights(streams, selection)
+            if number == 0:
+                if not selection.is_exact:
+                    check_rights(streams, selection)
+                if not begins_now:  # `resolve_now` has just read the node's clock.
+                    absence.ask(streams)
+                advice.start()
+            contact_ms = absence.note_contact()
             batch = list[Delivery]()
             try:
                 for line in lines:
@@ -218,6 +235,7 @@ def _deliveries(
                 if batch:  # The position has passed the lines before the bad one, so none comes again.
                     yield batch
                 raise
+            batch[0].contact_ms = contact_ms
             yield batch
 
 
@@ -225,7 +243,7 @@ class _Session(msgspec.Struct):
     read: tuple[str, ...]
 
 
-def _check_rights(streams: Streams, selection: Selection) -> None:
+def check_rights(streams: Streams, selection: Selection) -> None:
     """Raise NodeRefused if the token gets nothing of a prefix or a name.
 
     The node cannot always refuse that itself, because it may have been asked for a superset.

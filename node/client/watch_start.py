@@ -10,9 +10,9 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-import msgspec
 from msgspec.structs import replace
 
+from node.client.absence import Absence, NodeClock
 from node.client.encoding import with_query
 from node.client.progress import WatchState
 from node.client.request import LISTING_LIMIT
@@ -26,11 +26,6 @@ from node.schema.results import Receipt
 # Clocks may be 60 s apart, so a new record can be stamped that far back. A watch from `now` marks the old
 # records in this window as seen.
 BEFORE_NOW_MS = 60_000
-
-
-class _Clock(msgspec.Struct):
-    wall_ms: int
-    ready: bool = True
 
 
 class Start:
@@ -61,11 +56,14 @@ class Start:
                 return f"{math.ceil(duration_s(since) * 1000) + self._elapsed_ms()}ms"
         return since
 
-    def resolve_now(self, streams: Streams, selection: Selection) -> tuple[str, list[ReceivedRecord]]:
+    def resolve_now(
+        self, streams: Streams, selection: Selection, absence: Absence
+    ) -> tuple[str, list[ReceivedRecord]]:
         """Return a cursor before the first new record, and the old records that may be sent nevertheless."""
         with streams.get("/v1/node") as response:
             elapsed_ms = self._elapsed_ms()
-            clock = response.decode(_Clock)
+            clock = response.decode(NodeClock)
+        absence.check(clock)
         start_ms = clock.wall_ms - elapsed_ms
         old = list[ReceivedRecord]()
         query = {"since": start_ms - BEFORE_NOW_MS, **selection.parameters, "limit": LISTING_LIMIT}

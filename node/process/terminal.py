@@ -2,6 +2,7 @@
 
 import os
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from typing import NoReturn, cast
 
@@ -40,9 +41,16 @@ def warn(sentence: str) -> None:
 
 def shown_json(line: bytes) -> bytes:
     """Return one line of JSON to print. On a terminal, control and direction characters are escaped."""
+    return json_escaper()(line)
+
+
+def json_escaper() -> Callable[[bytes], bytes]:
+    """Return `shown_json` for many lines. It does not ask again whether stdout is a terminal."""
     from node.schema.json_lines import escape_breaks  # it loads msgspec, which `dayfly health` does not need
 
-    return escaped(line.decode(errors="replace")).encode() if sys.stdout.isatty() else escape_breaks(line)
+    if sys.stdout.isatty():
+        return lambda line: escaped(line.decode(errors="replace")).encode()
+    return escape_breaks
 
 
 def escaped(text: str) -> str:

@@ -21,9 +21,13 @@ def test_the_page(tmp_path):
 
         assert "\n22{" in page.run("dayfly get home/temp")
 
-        with nas.in_background(page.take("--name").replace("watch", "watch --since all")) as watch:
+        with nas.in_background(page.take("--name")) as watch:
             client.set("home/temp", "23")
             watch.wait_for("it is now 23 degrees")
+        with nas.in_background(page.take("while read")) as loop:
+            loop.wait_for("it is now 23")
+            client.retract_series("home/temp")
+            loop.wait_for("it is now unknown")
 
         script = page.take("df --output")
         nas.add_program("df", 'echo "Use%"; echo " $USED%"')

@@ -2,6 +2,7 @@
 
 import getpass
 import math
+import re
 import signal
 import socket
 import subprocess
@@ -21,6 +22,7 @@ from node.delivery.failure import Failure
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.dayfly.commands import COMMAND, dayfly
+from tests.dayfly.late_values import late_values
 from tests.foreign import need
 from tests.hosts.nodes import seconds
 from tests.processes import NodeProcess, free_port, wait_until
@@ -170,7 +172,9 @@ def test_a_record_for_which_the_broker_disconnects_uses_up_its_retries() -> None
         address = Broker("127.0.0.1", server.getsockname()[1], None, "", "", "test")
         mqtt = MqttBridge(address, ["a"], BridgeRules("mqtt", 1), lambda: 0, print)
         mqtt.connect(receives=False)
-        failures = [trio.run(mqtt.send, ReceivedRecord("a/1", "x", "", 0, 60_000, "", 1)) for _ in range(2)]
+        failures = [
+            trio.run(mqtt.publish, "a", ReceivedRecord("a/1", "x", "", 0, 60_000, "", 1)) for _ in range(2)
+        ]
         mqtt._mqtt.loop_stop()
     assert failures == [
         Failure("the connection has ended (Payload format invalid)"),
@@ -370,3 +374,28 @@ def test_a_value_that_comes_back_is_the_same_record(name):
     for arrived_on in filter(None, (topic, id.rpartition("/")[0])):  # earlier releases use the second
         assert rules.incoming(arrived_on, b"on", told, 60, 0).record["id"] == id
     assert rules.incoming("home/fan", b"on", told, 60, 0).record["id"].startswith("home/fan/mqtt-")
+
+
+def test_a_restarted_bridge_follows_a_late_value_with_the_current_one(tmp_path):
+    port = free_port()
+
+    def got():
+        return re.findall("^got (.*)", heard.log.read_text(), re.MULTILINE)
+
+    with (
+        late_values("home/lamp", "on") as (url, heal),
+        broker(tmp_path, port),
+        listener(port, "home/lamp") as heard,
+    ):
+        heard.wait_for("SUBACK")
+        Client(url).set("home/lamp", "off")
+        command = (*COMMAND, "bridge", f"mqtt://127.0.0.1:{port}", "--topic", "home/#", "--node", url)
+        command += ("--since", "all", "--state", tmp_path / "state")
+        with running(*command) as first:
+            heard.wait_for("got off")
+            first.process.send_signal(signal.SIGTERM)
+            assert first.process.wait(20) == 0
+        with running(*command):
+            heal()
+            wait_until(lambda: len(got()) >= 3, "the bridge corrects the late value")
+            assert got() == ["off", "on", "off"]

@@ -1,0 +1,172 @@
+"""After the MQTT bridge has published an outdated value, it publishes the current one.
+
+A feed has the order of arrival, so an old value can follow a newer one. Rules:
+
+- Every value is published, because a subscriber may log them all.
+- A value is outdated if its name is known to have one of higher rank. The node is asked at a name's first
+  value, because an earlier run may have published a newer one.
+- Only a published outdated value causes a correction. A restart alone must not override a newer command
+  at the broker.
+- Corrections wait for the feed's next checkpoint, which a node sends only to a reader that has caught up. So
+  a backlog causes one for each name, and none if it ends on the current value.
+- A name's last outdated value counts as done only after its correction, so a crash in between repeats both.
+"""
+
+import math
+import sys
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+
+import trio
+from cachetools import LRUCache
+
+from dayfly.bridges.sink import SinkRunner
+from node.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
+from node.client.policy import Patience, Step, decide
+from node.client.progress import Delivery
+from node.delivery.failure import Failure
+from node.delivery.sink import Sink
+from validator.series import Rank, ending_in, name_in, rank_in
+
+# The node is asked again about a name that has been forgotten.
+NAMES_MAX = 100_000
+
+# Early releases send no checkpoints, and a bridge that never catches up gets none.
+CORRECTION_WAIT_S = 30.0
+
+# While the node has not answered about a name, each of its values counts as outdated.
+_UNKNOWN: Rank = (sys.maxsize, b"")
+
+
+class CorrectingSink:
+    """Publishes records, and notes which names need a correction.
+
+    Args:
+        topic_of: returns a record's topic, or "" if it is not for the broker. It may raise ValueError.
+
+    Attributes:
+        outdated: by name, the last published value if that is outdated.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        topic_of: Callable[[ReceivedRecord], str],
+        publish: Callable[[str, ReceivedRecord], Awaitable[Failure | None]],
+    ) -> None:
+        self._client = client
+        self._topic_of = topic_of
+        self._publish = publish
+        self._highest: LRUCache[str, Rank] = LRUCache(NAMES_MAX)
+        self.outdated: dict[str, ReceivedRecord] = {}
+
+    async def send(self, record: ReceivedRecord) -> Failure | None:
+        try:
+            topic = self._topic_of(record)
+        except ValueError as error:
+            return Failure(str(error), final=True)
+        if topic and (failure := await self._publish(topic, record)):
+            return failure
+        if not ending_in(record.attributes):
+            await self._note_value(record, topic)
+        return None
+
+    async def correct(self, published: ReceivedRecord) -> Failure | None:
+        """Publish the current value of this record's name, if that is another record."""
+        name = _name(published)
+        try:
+            current = await self._ask_for_current(published)
+        except (NodeRefused, NodeUnreachable) as error:
+            waits = decide(error, Patience.ENDLESS, has_next=False) is Step.WAIT
+            return Failure(str(error), final=not waits, unreachable=waits)
+        if current is None or current.digest == published.digest:
+            return None
+        return await self._publish(name, current)
+
+    async def _note_value(self, record: ReceivedRecord, topic: str) -> None:
+        name = _name(record)
+        if topic == name and name not in self._highest:
+            self._highest[name] = _UNKNOWN
+            with suppress(NodeRefused, NodeUnreachable):  # The correction asks again, and reports the error.
+                await self._ask_for_current(record)
+        if name not in self._highest:
+            return
+        # A value that has come from the broker is not published, but outdates others all the same.
+        rank = _rank(record)
+        self._highest[name] = max(self._highest[name], rank)
+        if topic != name:
+            return
+        if rank < self._highest[name]:
+            self.outdated[name] = record
+        else:
+            self.outdated.pop(name, None)
+
+    async def _ask_for_current(self, record: ReceivedRecord) -> ReceivedRecord | None:
+        name = _name(record)
+        current = await trio.to_thread.run_sync(self._client.newest, name, abandon_on_cancel=True)
+        self._highest[name] = _rank(current or record)
+        return current
+
+
+class CorrectingRunner(SinkRunner):
+    """Runs a `CorrectingSink`. Records and corrections share one slot, so they keep their order."""
+
+    def __init__(
+        self,
+        sink: CorrectingSink,
+        done: Callable[[Delivery], None],
+        failed: Callable[[ReceivedRecord, str, bool], None],
+    ) -> None:
+        super().__init__(Sink(sink.send), self._hold_if_outdated, failed)
+        self._outdated = sink.outdated
+        self._corrections = Sink(sink.correct)
+        self._release = done
+        self._held: dict[str, Delivery] = {}  # the deliveries of `_outdated`
+        self._due_s = math.inf
+
+    async def _start(self, delivery: Delivery, running: trio.Nursery) -> None:
+        await super()._start(delivery, running)
+        if delivery.checkpoint or trio.current_time() >= self._due_s:
+            await self._free.acquire()
+            running.start_soon(self._correct_all)
+
+    async def _finish(self) -> None:
+        await self._free.acquire()
+        await self._correct_all()
+
+    def _hold_if_outdated(self, delivery: Delivery) -> None:
+        assert delivery.record is not None
+        name = _name(delivery.record)
+        outdated = self._outdated.get(name)
+        if name in self._held and self._held[name].record is not outdated:
+            self._release(self._held.pop(name))
+        if delivery.record is outdated:
+            self._held[name] = delivery
+            self._due_s = min(self._due_s, trio.current_time() + CORRECTION_WAIT_S)
+        else:
+            self._release(delivery)
+
+    async def _correct_all(self) -> None:
+        self._due_s = math.inf
+        try:
+            for name, record in [*self._outdated.items()]:
+                if not await self._corrections.deliver(record, partial(self._report, record), self._stopping):
+                    return
+                del self._outdated[name]
+                self._release(self._held.pop(name))
+        finally:
+            self._free.release()
+
+    def _report(self, record: ReceivedRecord, reason: str, skipped: bool) -> None:
+        self._failed(
+            record, f"cannot publish the current value of {_name(record)} after it ({reason})", skipped
+        )
+
+
+def _name(record: ReceivedRecord) -> str:
+    return name_in(record.id, record.attributes.get("series", ""))
+
+
+def _rank(record: ReceivedRecord) -> Rank:
+    return rank_in(record.attributes, record.time_stamp, record.digest)

@@ -1,0 +1,87 @@
+"""A watch warns of a prefix that misses a name, and of an absence that was longer than the TTL."""
+
+import threading
+
+import pytest
+from msgspec.structs import replace
+
+from api.feeds.checkpoint import Checkpoint, Span
+from dayfly import Client, NodeUnreachable
+from node.client.absence import Absence, NodeClock
+from node.client.base_client import BaseClient
+from tests.processes import free_port, wait_until
+
+HOUR_MS = 3_600_000
+EXPIRED = "records may have expired unseen during a break of 1d1h"
+
+
+@pytest.fixture
+def client(shared_node):
+    return Client(shared_node().url)
+
+
+@pytest.fixture
+def warnings(caplog):
+    return lambda: [each.message for each in caplog.records if each.name == "dayfly.client"]
+
+
+def position_after_contact(client, resume=None):
+    """Run a watch that has nothing to deliver, until its node has answered."""
+    with client.watch(prefix="nothing/", resume=resume) as watch:
+        before = watch.position()
+        wait_until(lambda: watch.next(0.01) is None and watch.position() != before, "the node answers")
+        return watch.position()
+
+
+def test_a_prefix_that_misses_a_name_gets_a_warning_that_holds_up_no_record(client, warnings, monkeypatch):
+    client.set("missed/temp", "21")
+    client.post("plain", id="missed/tent")
+    may_ask = threading.Event()
+    ask = BaseClient.ask
+    monkeypatch.setattr(BaseClient, "ask", lambda *arguments: may_ask.wait(60) and ask(*arguments))
+    with client.watch(prefix="missed/te", since="all") as watch:
+        assert watch.next(30).raw == "plain"
+        may_ask.set()
+        wait_until(warnings, "the watch warns")
+    assert warnings() == [
+        "the prefix 'missed/te' misses the values of 'missed/temp', whose ids are missed/ID; "
+        "write names='missed/temp'"
+    ]
+
+
+def test_a_long_absence_is_told_once_and_survives_a_failed_start(client, warnings):
+    saved = position_after_contact(client)
+    position_after_contact(client, replace(saved, contact_ms=saved.contact_ms - 23 * HOUR_MS))
+    assert warnings() == []
+
+    saved = replace(saved, contact_ms=saved.contact_ms - 25 * HOUR_MS - 1000)
+    with Client(f"127.0.0.1:{free_port()}").watch(resume=saved) as failed, pytest.raises(NodeUnreachable):
+        failed.next(30)
+    saved = position_after_contact(client, failed.position())
+    position_after_contact(client, saved)
+    (warning,) = warnings()
+    assert warning.startswith(EXPIRED)
+
+
+def test_the_state_of_an_earlier_release_is_judged_by_its_checkpoint(client, warnings):
+    saved = position_after_contact(client)
+    for hours in (23, 25):
+        cutoff_ms = saved.contact_ms - hours * HOUR_MS - 1000
+        checkpoint = Checkpoint(Span(cutoff_ms - 24 * HOUR_MS, cutoff_ms), (), b"key").encode(b"")
+        position_after_contact(client, replace(saved, contact_ms=0, checkpoint=checkpoint))
+    position_after_contact(client, replace(saved, contact_ms=0, checkpoint="junk"))
+    (warning,) = warnings()
+    assert warning.startswith(EXPIRED)
+
+
+def test_a_running_watch_warns_only_after_a_long_pause(client, monkeypatch):
+    now_ms = 0
+    monkeypatch.setattr("node.client.absence._monotonic_ms", lambda: now_ms)
+    told = []
+    absence = Absence(None, told.append)
+    with client.ask("GET", "/v1/node") as response:
+        absence.check(response.decode(NodeClock))
+    for hours in (20, 20, 25, 1):
+        now_ms += hours * HOUR_MS
+        absence.note_contact()
+    assert told == [f"{EXPIRED}; the TTL is 1d"]
