@@ -283,12 +283,7 @@ class ChunkCache:
         if start_ms and not backlog.reaches_past(seq):
             start_ms = 0
         end = FeedPosition(seq, floor_ms, notice, quiet_until, floor_until, position.start, start_ms)
-        if position.hides_peers or position.readable:
-            end = replace(end, hides_peers=position.hides_peers, readable=position.readable)
-        if skips and seq < max(skips):
-            end = replace(end, skips=skips)
-        if seq < position.picks_until:
-            end = replace(end, picks=position.picks, picks_until=position.picks_until)
+        end = _carry_over(position, end)
         return Chunk(encoding.encode(events), end, records, valid_until_ms, oldest_ms, *_id_and_name(events))
 
 
@@ -437,6 +432,17 @@ def may_read(node: Core, record: Record, readable: tuple[str, ...]) -> bool:
         return False
     note = node.retracted_series(record.id) if record.is_tombstone else None
     return note is None or covers_name(readable, record.id, name_in(record.id, note.series))
+
+
+def _carry_over(position: FeedPosition, end: FeedPosition) -> FeedPosition:
+    """Return `end` with the rights of `position`, and with its skips and picks unless it has passed them."""
+    if position.hides_peers or position.readable:
+        end = replace(end, hides_peers=position.hides_peers, readable=position.readable)
+    if position.skips and end.seq < max(position.skips):
+        end = replace(end, skips=position.skips)
+    if end.seq < position.picks_until:
+        end = replace(end, picks=position.picks, picks_until=position.picks_until)
+    return end
 
 
 def _id_and_name(events: list[FeedEvent]) -> tuple[str, str]:
