@@ -32,6 +32,7 @@ from urllib.parse import quote
 
 from storage import system
 from storage.data_dir import LOG_SUFFIX, StoreUnusable, create_private, partial_of, remove_partial
+from storage.journal.bulk import Row, execute_bulk, statement_batches
 from storage.journal.places import assign, place_of
 from storage.memory.tables import Entry
 from validator import ExtendedRecord, Record
@@ -57,8 +58,15 @@ CREATE TABLE IF NOT EXISTS place_v1 (key BLOB PRIMARY KEY NOT NULL, place INTEGE
 # Places have no checksum. A larger one is damaged, and its successors could overflow. Texts count as larger.
 _PLACE_MAX = 3 << 61
 
-_INSERT = "INSERT OR REPLACE INTO record (key, id, raw, signature) VALUES (?, ?, ?, ?)"
-_INSERT_EXTENDED = "INSERT OR REPLACE INTO record VALUES (?, ?, ?, ?, ?)"
+_INSERT = "INSERT OR REPLACE INTO record (key, id, raw, signature) VALUES {}"
+_INSERT_EXTENDED = "INSERT OR REPLACE INTO record VALUES {}"
+
+# The result is one text, because fetching a row releases the GIL (see `bulk.py`). A key that damage has given
+# another type comes out empty.
+_FIRST_SIZES = """
+SELECT group_concat(hex(CASE typeof(key) WHEN 'blob' THEN key END) || ':' || size, ' ')
+FROM (SELECT key, ifnull(length(raw), 0) AS size FROM record ORDER BY key LIMIT ?)
+"""
 
 # Records of up to 2,000 bytes need no overflow page. At 4,096 that limit is 1,000 bytes; at 16,384 saving one
 # record writes twice as much (measured).
@@ -260,15 +268,16 @@ class JournalFile:
             self._check_space()
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
-        connection.executemany("DELETE FROM record WHERE key = ?", [(key,) for key in removed])
+        keys = [(bytearray(key),) for key in removed]
+        execute_bulk(connection, "DELETE FROM record WHERE key IN ({})", keys)
         if removed and self._has_places():
-            connection.executemany("DELETE FROM place_v1 WHERE key = ?", zip(removed))
+            execute_bulk(connection, "DELETE FROM place_v1 WHERE key IN ({})", keys)
         _insert(connection, added)
         places, last_place = assign(added, self._last_place)
         if places:
             connection.execute(_PLACES)
-            rows = [(row_key(record), place) for record, place in places]
-            connection.executemany("INSERT OR REPLACE INTO place_v1 VALUES (?, ?)", rows)
+            rows = [(bytearray(row_key(record)), place) for record, place in places]
+            execute_bulk(connection, "INSERT OR REPLACE INTO place_v1 VALUES {}", rows)
         connection.execute("COMMIT")
         self._last_place = last_place
 
@@ -277,12 +286,7 @@ class JournalFile:
 
         `on_removed` gets the keys of the rows once they are gone. Raises sqlite3.Error.
         """
-        sizes = self._connection.execute(
-            "SELECT key, ifnull(length(raw), 0) FROM record WHERE key < ? ORDER BY key LIMIT ?",
-            (bound, TRANSACTION_RECORDS_MAX),
-        ).fetchall()
-        # A key that damage has raised ends that search without an error. Only the key after it shows this.
-        self.check_order(len(sizes) + 2)
+        sizes = self._first_sizes(bound)
         if sizes:
             totals = accumulate(size for _, size in sizes)
             full = (
@@ -300,6 +304,20 @@ class JournalFile:
             return True
         self.empty_log()
         return False
+
+    def _first_sizes(self, bound: bytes) -> list[tuple[bytes, int]]:
+        """Return the key and the text's size for a transaction's worth of the first rows below `bound`."""
+        query = "SELECT count(*) FROM (SELECT key FROM record WHERE key < ? ORDER BY key LIMIT ?)"
+        (count,) = self._connection.execute(query, (bound, TRANSACTION_RECORDS_MAX)).fetchone()
+        # A key that damage has raised ends that search without an error. Only the key after it shows this.
+        (listed,) = self._connection.execute(_FIRST_SIZES, (count + 2,)).fetchone()
+        sizes: list[tuple[bytes, int]] = []
+        key = b""
+        for row in (listed or "").split():
+            hex_key, size = row.split(":")
+            key = checked_key(bytes.fromhex(hex_key), after=key)
+            sizes.append((key, int(size)))
+        return sizes[:count]
 
     def is_log_long(self) -> bool:
         """Return whether the WAL needs `empty_log`, which waits for the end of the current read."""
@@ -440,6 +458,8 @@ def _connect(path: Path) -> sqlite3.Connection:
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA fullfsync = ON")  # macOS: also empty the drive's cache
         connection.execute("PRAGMA secure_delete = ON").fetchall()
+        # A statement with many rows copies the pages that it changes, by default to a temporary file.
+        connection.execute("PRAGMA temp_store = MEMORY")
         connection.execute(f"PRAGMA wal_autocheckpoint = {_LOG_PAGES}").fetchall()
     except BaseException:  # also after Ctrl-C
         connection.close()
@@ -481,11 +501,18 @@ def _insert(connection: sqlite3.Connection, records: Sequence[Record]) -> None:
         if connection.execute("PRAGMA user_version").fetchone()[0] < SCHEMA_VERSION:
             connection.execute("ALTER TABLE record ADD COLUMN label BLOB NOT NULL DEFAULT x''")
             _set_version(connection, SCHEMA_VERSION)
-        connection.executemany(_INSERT_EXTENDED, [(*_row(r), r.label.encode()) for r in extended])
         records = [record for record in records if not isinstance(record, ExtendedRecord)]
-    connection.executemany(_INSERT, map(_row, records))
+    for some in statement_batches(extended):
+        execute_bulk(connection, _INSERT_EXTENDED, [(*_row(r), bytearray(r.label, "utf-8")) for r in some])
+    for some in statement_batches(records):
+        execute_bulk(connection, _INSERT, [_row(record) for record in some])
 
 
-def _row(record: Record) -> tuple[bytes, bytes, bytes, bytes]:
+def _row(record: Record) -> Row:
     # Binding a `str` would cache its UTF-8 form for as long as the string lives.
-    return row_key(record), record.id.encode(), record.raw.encode(), record.signature.encode()
+    return (
+        bytearray(row_key(record)),
+        bytearray(record.id, "utf-8"),
+        bytearray(record.raw, "utf-8"),
+        bytearray(record.signature, "utf-8"),
+    )
