@@ -1,4 +1,4 @@
-"""Run each part of the bench `day` with few records."""
+"""Run each part of the bench `day`, and the bench `mixed`, with few records."""
 
 import json
 import os
@@ -10,7 +10,7 @@ from scripts.benches.day.records import SHAPES, fill
 from tests.api.nodes import lone_node
 from tests.foreign import need
 from tests.releases.wheels import require_history
-from tests.scripts.benchmarks import bench, medians
+from tests.scripts.benchmarks import bench, medians, summary
 
 RELEASE = "59659068"
 
@@ -72,3 +72,15 @@ def test_large_prints_each_stage_for_two_sizes():
     assert list(medians(ended)) == ["dayfly, 200", "dayfly, 2,000"]
     stages = [line.split(": ")[1].split("=")[0] for line in ended.stderr.splitlines()]
     assert stages == ["fill_s", "catch_up_s", "failover_s", "restart_s"] * 2
+
+
+@pytest.mark.heavy
+def test_mixed_measures_each_load_alone_and_together():
+    figures = summary(bench("mixed", "--records=500", "--subscribers=3", "--seconds=1", "--json"), 2)[
+        "median"
+    ]
+    for load in ("posts", "lists", "pages", "polls", "streams"):
+        alone_ms, together_ms = figures[f"{load}_alone_p50_ms"], figures[f"{load}_together_p50_ms"]
+        assert 0 < together_ms <= figures[f"{load}_together_p99_ms"]
+        assert figures[f"{load}_together_ratio"] == pytest.approx(together_ms / alone_ms)
+    assert figures["posts_together_per_s"] > 0

@@ -1,4 +1,4 @@
-"""The subcommand that measures a busy day. Its parts are in scripts/benches/day."""
+"""The subcommands that measure a busy day. Their parts are in scripts/benches/day."""
 
 import shutil
 from collections.abc import Iterator, Sequence
@@ -61,6 +61,37 @@ def day(
         compared = ("answers_s", "cpu_s") if part == "restart" else ()
         for title, cases in _tables(part, shapes, records or PARTS[part], release, others=others):
             run_cases(f"day, {title}", cases, compared=compared, **report)
+
+
+@bench.command()
+@click.option("--records", default=300_000, show_default=True, type=click.IntRange(100, 2_000_000))
+@click.option(
+    "--subscribers",
+    default=100,
+    show_default=True,
+    type=click.IntRange(1, 400),
+    help="The number of long polls, and of streams.",
+)
+@click.option(
+    "--seconds", default=12, show_default=True, type=click.IntRange(1), help="For each of the six stages."
+)
+@reported
+def mixed(records: int, subscribers: int, seconds: int, **report: Any) -> None:
+    """Measure readers and writers on one closed node, alone and together.
+
+    \b
+    posts    ten clients each post up to ten texts a second
+    lists    one client reads /listAllRecentData again and again
+    pages    eight clients each read a rare prefix twice a second
+    polls    long polls wait for a record that comes once a second
+    streams  streams do the same
+
+    Each ratio compares the median time together with that alone. The measurement fails if a request is
+    refused or a reader misses a record.
+    """
+    from scripts.benches.day.mixed import measure_mixed  # It needs the packages for tests.
+
+    run_cases("mixed", [Case("closed", partial(measure_mixed, records, subscribers, seconds))], **report)
 
 
 def _tables(

@@ -29,10 +29,13 @@ def read_listing(port: int, listing: str, records: int) -> None:
     with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=ANSWER_S_MAX)) as connection:
         headers = {"accept": "application/x-ndjson"} if listing == "ndjson" else {}
         connection.request(*LISTINGS[listing], headers=headers)
-        response = connection.getresponse()
-        listed, data = 0, b""
-        while more := response.read(2**20):
-            data = data[1 - len(_ID) :] + more  # An id can begin in the previous block.
-            listed += data.count(_ID)
+        check_listing(connection.getresponse(), records)
+
+
+def check_listing(response: http.client.HTTPResponse, records: int) -> None:
+    listed, data = 0, b""
+    while more := response.read(2**20):
+        data = data[1 - len(_ID) :] + more  # An id can begin in the previous block.
+        listed += data.count(_ID)
     if listed != records:
         raise AssertionError(f"the listing has status {response.status}, and {listed} of {records} records")

@@ -6,6 +6,7 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import cached_property
 
+from scripts.benches.closed import NO_LOGIN, Login
 from scripts.benches.nodes import Client
 from scripts.benches.throughput import BATCH_RECORDS, CONNECTIONS, post_batches
 from validator import sign
@@ -68,8 +69,8 @@ SHAPES = {
 }
 
 
-def fill(port: int, shape: Shape, numbers: range) -> None:
+def fill(port: int, shape: Shape, numbers: range, login: Login = NO_LOGIN) -> None:
     """Post the records with these numbers to a node, and check that it stores each."""
     with ExitStack() as stack:
-        clients = [stack.enter_context(closing(Client(port))) for _ in range(CONNECTIONS)]
+        clients = [stack.enter_context(closing(Client(port, login))) for _ in range(CONNECTIONS)]
         post_batches(("".join(map(shape.line, batch)).encode() for batch in shape.batches(numbers)), clients)
