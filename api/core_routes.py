@@ -14,12 +14,12 @@ from api.access.grant import ALL, Need, Prefixes, current_grant, needs
 from api.access.policy import Exemption, exempt
 from api.errors import Problem
 from api.http.body import ListResponse
-from api.http.held_answer import current_answer
 from api.http.reply import LISTED, Reply, listing_headers, not_modified
+from api.http.response_reservation import current_reservation
 from api.legacy_errors import LEGACY_JSON, OriginalAnswer
 from api.openapi.declare import JSON, NOT_MODIFIED, RECORD, ResponseDoc, operation
 from api.publish import publish
-from api.routes.misplaced import parse_placed, warned, warning_of
+from api.routes.misplaced import parse_lenient, warned, warning_of
 from api.routes.posting import body_bytes
 from node.admission import PostedRecord
 from node.core import Core
@@ -62,7 +62,7 @@ class OriginalListing(msgspec.Struct, frozen=True):
 
 
 class _ExactRecord(OriginalRecord, frozen=True, forbid_unknown_fields=True):
-    """Fails on any other field, so that `parse_placed` can look at it.
+    """Fails on any other field, so that `parse_lenient` can look at it.
 
     A missing field is read as empty, so that admission refuses it as the legacy server does.
     """
@@ -124,7 +124,7 @@ async def answer_post(node: Core, body: bytes, content_type: str) -> Reply:
     names = OriginalRecord.__struct_fields__
     ignored: list[str] = []
     try:
-        posted = parse_placed(
+        posted = parse_lenient(
             node=node,
             body=body,
             decoder=_DECODER,
@@ -174,18 +174,18 @@ async def encode_listing(node: Core, lock: trio.Lock, allowed: Prefixes) -> Asyn
     """Yield the body of `/listAllRecentData`, one send at a time."""
     opening = b'{"data_list":['
     after, separator, unsent = b"", b"", b""
-    held, is_done = current_answer(), False
+    reservation, is_done = current_reservation(), False
     end_key = node.reader.last_key()
     while not is_done:
         # One client after the other, so that other tasks can run in between.
         async with lock:  # released before the piece is sent, as a slow client may take long
             piece, next_key = encode_piece(node, after, allowed, LISTING_PIECE_BYTES - len(unsent))
-        if not held.resize(len(unsent) + len(separator) + len(piece)):
+        if not reservation.resize(len(unsent) + len(separator) + len(piece)):
             del piece
             if unsent:  # Nothing may stay in memory during the wait.
                 yield unsent
                 unsent = b""
-            await held.wait_or_refuse()
+            await reservation.wait_or_refuse()
             continue
         is_done = next_key >= end_key or next_key == after
         after = next_key

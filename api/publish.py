@@ -266,7 +266,7 @@ def accepted(node: Core, submission: Submission) -> tuple[Record, bool]:
     return record, submission.result is PostResult.STORED
 
 
-async def wait_until_saved(node: Core, record: Record, wait: Wait | None = None, warning: str = "") -> None:
+async def require_saved(node: Core, record: Record, wait: Wait | None = None, warning: str = "") -> None:
     """Wait until a record may be acknowledged; see `Core.wait_until_safe`.
 
     Raises Problem if the disk cannot be written. The node still holds the record in memory, so the text
@@ -277,7 +277,7 @@ async def wait_until_saved(node: Core, record: Record, wait: Wait | None = None,
         raise not_saved(error, warning or take_warning(node, record))
 
 
-async def wait_until_all_saved(node: Core) -> None:
+async def require_all_saved(node: Core) -> None:
     """Wait until all records so far are in the journal, if there is one. Raises Problem.
 
     A request that finds its work done calls this, because an earlier attempt may have done it only in memory.
@@ -331,7 +331,7 @@ async def _settle(node: Core, act: Callable[[], Submission], wait: Wait | None) 
         view, record = _receipt(node, act())
         if waiter is not None:
             waiter.ask([record.digest])
-        await wait_until_saved(node, record, wait, view.warning)
+        await require_saved(node, record, wait, view.warning)
         if waiter is not None:
             await waiter.wait()
             ((view, _),) = _with_reach(waiter, [(view, record)])

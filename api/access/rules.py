@@ -154,7 +154,10 @@ class Access:
         is_websocket: bool,
         query: bytes = b"",
     ) -> Grant | Problem:
-        """`path` is decoded and has no query. `address` is the client as `Sender.client` names it."""
+        """Authenticate and rate-limit a request. Return its grant or its refusal.
+
+        `path` is decoded and has no query. `address` is the client as `Sender.client` names it.
+        """
         path = _as_routed(path)
         problem = self._check_site(headers, method, query, address, now_s, is_websocket=is_websocket)
         policy = self.policies.of(method, path)

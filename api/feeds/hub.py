@@ -28,7 +28,7 @@ from api.feeds.resume import CHECKPOINT_EVERY_S, Checkpoints
 from api.feeds.statistics import FeedStatistics as FeedStatistics
 from api.feeds.watches import WatchIndex
 from api.http.limits import HttpLimits
-from api.http.outgoing import Outgoing
+from api.http.send_budget import SendBudget
 from api.http.state import CURRENT_SLOT
 from eventbus import (
     Event,
@@ -104,7 +104,10 @@ class FeedLimits:
 
 
 class Feeds:
-    """`closing` is set when the node stops. Every feed then ends by itself."""
+    """Opens a node's live feeds within their limits, and wakes their readers when records arrive.
+
+    `closing` is set when the node stops. Every feed then ends by itself.
+    """
 
     def __init__(self, node: Core, limits: FeedLimits | None = None) -> None:
         self.node = node
@@ -121,7 +124,7 @@ class Feeds:
             lambda: (self._chunks.newest_seq, self._chunks.notices.newest), self._prefixes
         )
         self.due: dict[Reader, None] = {}  # to be woken by the next delivery
-        self.outgoing = Outgoing()
+        self.send_budget = SendBudget()
         self.fanout = Fanout()
         self.checkpoints = Checkpoints(node, self._chunks)
         self._checkpoints_wanted = Wakeup()

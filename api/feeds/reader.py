@@ -3,7 +3,7 @@
 Each client has a task of its own, so a slow one delays only itself. The task calls `reset_wakeup`, then polls
 its feeds, then calls `wait_for_wakeup`; in that order it misses nothing. A reader is in one of two states:
 
-- Its task runs, or waits for the socket or for room in `Outgoing`. Only that task writes.
+- Its task runs, or waits for the socket or for room in `SendBudget`. Only that task writes.
 - Its task is in `wait_for_wakeup`. Other tasks write through `deliver`, until the socket takes no more.
 
 A revoked token cancels the task, which ends the second state at once.
@@ -21,7 +21,7 @@ from api.feeds.resume import Checkpoints
 from api.feeds.statistics import FeedStatistics
 from api.feeds.watches import Watch, WatchIndex
 from api.http.exchange import SendNow
-from api.http.outgoing import SMALL_BYTES_MAX, Outgoing
+from api.http.send_budget import SMALL_BYTES_MAX, SendBudget
 from eventbus import Wakeup
 from validator.name_filter import NameFilter
 
@@ -46,7 +46,7 @@ class Hub(Protocol):
     closing: bool
     due: dict["Reader", None]
     watches: WatchIndex
-    outgoing: Outgoing
+    send_budget: SendBudget
     fanout: Fanout
     checkpoints: Checkpoints
     statistics: FeedStatistics
@@ -105,13 +105,13 @@ class Reader:
     @property
     def has_room(self) -> bool:
         """Whether the reader may be sent a large chunk now."""
-        return self.feeds.outgoing.full(self.address) is None
+        return self.feeds.send_budget.full(self.address) is None
 
     async def take(self, feed: Feed) -> Chunk | None:
-        """Return the next chunk. A large one may have to wait, and counts as outgoing until `release`."""
+        """Return the next chunk. A large one may have to wait, and counts as send_budget until `release`."""
         chunk = feed.next_chunk(math.inf if self.has_room else SMALL_BYTES_MAX)
         if chunk is None and feed.is_behind:
-            await self.feeds.outgoing.wait(self.address)
+            await self.feeds.send_budget.wait(self.address)
             chunk = feed.next_chunk()
         if chunk is not None:
             self.hold(len(chunk.data))
@@ -120,12 +120,12 @@ class Reader:
     def hold(self, size: int) -> None:
         if size > SMALL_BYTES_MAX:
             self._held_bytes += size
-            self.feeds.outgoing.add(self.address, size)
+            self.feeds.send_budget.add(self.address, size)
 
     def release(self) -> None:
         self.has_unsent = False
         if self._held_bytes:
-            self.feeds.outgoing.add(self.address, -self._held_bytes)
+            self.feeds.send_budget.add(self.address, -self._held_bytes)
             self._held_bytes = 0
 
     def deliver(self, now_s: float) -> bool:

@@ -7,8 +7,8 @@ whose client leaves during the end of the response; and it does not bound the me
 Only uploads read their bodies themselves (api/apps/files/bodies.py). A post to an ntfy topic may be a text or
 a file, so it is read like any other until it proves too long or too slow, and the view reads the rest.
 
-While a large answer to a read is sent, it takes a place in `ServerState.large_answers`, and its bytes are
-counted (api/http/held_answer.py). If there is no room for either, it becomes 503.
+While a large answer to a read is sent, it takes a slot in `ServerState.large_answers`, and its bytes are
+counted (api/http/response_reservation.py). If there is no room for either, it becomes 503.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterable, Callable
@@ -25,9 +25,9 @@ from werkzeug.wrappers import Response as WerkzeugResponse
 from api.errors import Problem, unreadable
 from api.http.exchange import CUT, FLUSH, Exchange, SendNow
 from api.http.heads import is_ping, is_upload, may_be_attachment
-from api.http.held_answer import HeldAnswer, holding_answer, no_room
 from api.http.limits import SMALL_ANSWER_BYTES_MAX
 from api.http.reply import Reply
+from api.http.response_reservation import ResponseReservation, no_room, reserving_response
 from api.http.state import CURRENT_SLOT
 from node.core import StoreUnreadable
 from node.schema.file_error import FileError
@@ -69,7 +69,7 @@ class ListResponse(Response):
     If the first piece cannot be read, the client gets an error status. If a later one cannot, it gets the
     error's body as a last line, and the response breaks off, so that it cannot be taken for a whole list.
 
-    `pieces` must count each piece with `current_answer`, because only the generator can make one again.
+    `pieces` must count each piece with `current_reservation`, because only the generator can make one again.
     """
 
     def __init__(self, headers: dict[str, str], pieces: AsyncGenerator[bytes]) -> None:
@@ -82,19 +82,25 @@ class SharedResponse(Response):
 
 
 class LeanHTTP(TrioASGIHTTPConnection):
-    """The view is not called if the body is refused or incomplete."""
+    """Runs one request through Quart: reads its body, calls the view, and sends the response.
+
+    The view is not called if the body is refused or incomplete.
+    """
 
     # Reserved with `ServerState.reserve_body`.
     _body_bytes = 0
 
-    # Gives back what `_take_place` has taken.
-    _place: ExitStack
+    # Gives back what `_acquire_slot` has taken.
+    _response_slot: ExitStack
 
-    _held: HeldAnswer
+    _reservation: ResponseReservation
 
     async def __call__(self, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
-        outgoing = Exchange.of(self.scope).state.outgoing
-        with ExitStack() as self._place, holding_answer(outgoing, client_address(self.scope)) as self._held:
+        send_budget = Exchange.of(self.scope).state.send_budget
+        with (
+            ExitStack() as self._response_slot,
+            reserving_response(send_budget, client_address(self.scope)) as self._reservation,
+        ):
             await self._respond(receive, send)
 
     async def _respond(self, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
@@ -103,14 +109,14 @@ class LeanHTTP(TrioASGIHTTPConnection):
         try:
             answer = await self._answer(receive, send)
             if answer is not None and (answer.content_length or 0) > SMALL_ANSWER_BYTES_MAX:
-                self._take_place()
+                self._acquire_slot()
                 if not isinstance(answer, LiveResponse | SharedResponse):
                     self._hold_bytes(answer.content_length or 0)
             if isinstance(answer, LiveResponse) and self.scope["method"] != "HEAD":
                 live = answer.begin(Exchange.of(self.scope).send_now)
         except Problem as problem:
-            self._place.close()
-            self._held.resize(0)
+            self._response_slot.close()
+            self._reservation.resize(0)
             answer = Exchange.of(self.scope).state.refuse(problem, self.scope["path"])
         finally:  # before the response is sent, as a slow client may take long to read it
             Exchange.of(self.scope).state.release_body(self._body_bytes, client_address(self.scope))
@@ -139,23 +145,23 @@ class LeanHTTP(TrioASGIHTTPConnection):
         request.body.set_result(body)
         return await self.app.handle_request(request)
 
-    def _take_place(self) -> None:
+    def _acquire_slot(self) -> None:
         """Count a large answer until it is sent. Raises Problem if there are too many.
 
-        A subscriber has a place of its own.
+        A subscriber has a slot of its own.
         """
         state, slot = Exchange.of(self.scope).state, CURRENT_SLOT.get()
         if not self._may_be_refused() or slot.subscriber is not None:
             return
         try:
-            self._place.enter_context(state.large_answers.hold(client_address(self.scope)))
+            self._response_slot.enter_context(state.large_answers.hold(client_address(self.scope)))
         except Problem:
-            slot.repeats_requests = True  # Otherwise refused readers would keep the remaining places.
+            slot.repeats_requests = True  # Otherwise refused readers would keep the remaining slots.
             raise
 
     def _hold_bytes(self, size: int) -> None:
         """Count the bytes of a large answer until it is sent. Raises Problem if there is no room."""
-        if self._may_be_refused() and not self._held.resize(size):
+        if self._may_be_refused() and not self._reservation.resize(size):
             raise no_room()
 
     def _may_be_refused(self) -> bool:
@@ -234,12 +240,12 @@ class LeanHTTP(TrioASGIHTTPConnection):
 
     async def _send_list(self, send: ASGISendCallable, response: ListResponse) -> None:
         exchange = Exchange.of(self.scope)
-        self._held.copies = 2  # h11 copies each piece, to frame it as a chunk
+        self._reservation.copies = 2  # h11 copies each piece, to frame it as a chunk
         try:
             async with aclosing(response.pieces) as pieces:
                 piece: bytes | None = await self._start_of_list(pieces)
                 await _send_head(send, response)
-                self._held.has_begun = True
+                self._reservation.has_begun = True
                 while piece is not None:
                     await _send_piece(send, piece)
                     # Otherwise the node could spend 0.2 s of CPU time on a list of 100,000 records that
@@ -251,7 +257,7 @@ class LeanHTTP(TrioASGIHTTPConnection):
         except (StoreUnreadable, Problem) as error:
             problem = error if isinstance(error, Problem) else unreadable(error)
             refusal = exchange.state.refuse(problem, self.scope["path"])
-            if self._held.has_begun:
+            if self._reservation.has_begun:
                 await _send_piece(send, refusal.body)
             else:
                 await refusal.send_to(send)
@@ -259,13 +265,13 @@ class LeanHTTP(TrioASGIHTTPConnection):
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 
     async def _start_of_list(self, pieces: AsyncGenerator[bytes]) -> bytes:
-        """Return the first piece, and take a place, because the list's size is not known. Raises Problem.
+        """Return the first piece, and take a slot, because the list's size is not known. Raises Problem.
 
-        If no place is free, read on, and return the whole list if it is small.
+        If no slot is free, read on, and return the whole list if it is small.
         """
         start = await anext(pieces, b"")
         try:
-            self._take_place()
+            self._acquire_slot()
         except Problem:
             while len(start) <= SMALL_ANSWER_BYTES_MAX:
                 if (piece := await anext(pieces, None)) is None:

@@ -7,8 +7,8 @@ has gone. The TLS handshake and each write have timeouts of their own.
 
 A request that runs must get its answer, so none begins while `_reading` is cancelled. A deadline or a stop
 can come in the same pass of the event loop as a request, and a cancellation cannot be undone. So the bytes
-wait in `_late` for a new `_reading`. At a stop they are dropped instead, and the client can repeat its
-request.
+wait in `_bytes_at_deadline` for a new `_reading`. At a stop they are dropped instead, and the client can
+repeat its request.
 
 With TLS, sealed bytes must leave whole and in order. So a piece is sealed only just before it is written:
 while `_sealed` is empty, and no other task holds `_sending`. A write that fails or is cancelled halfway
@@ -63,7 +63,7 @@ _PREFERS_HEALTH: Final = re.compile(rb"\r\nprefer: [^\r]{0,100}health\r\n")
 
 
 class ClientConnection:
-    """Call `run` only once."""
+    """One client's HTTP connection. Call `run` only once."""
 
     def __init__(
         self, state: ServerState, app: AppWrapper, tls: ssl.SSLContext | None, transport: trio.SocketStream
@@ -86,8 +86,8 @@ class ClientConnection:
         self._slot: ClientSlot
         self._unsent = b""  # what `_send_now` has left for the next write
         self._sealed = b""  # what `_write_now` has sealed and not written; it goes before all other bytes
-        self._late = b""
-        self._left_s = 0.0
+        self._bytes_at_deadline = b""
+        self._linger_s = 0.0
 
     async def run(self) -> None:
         try:
@@ -174,7 +174,7 @@ class ClientConnection:
         self._idle = idle
         if idle:
             now_s, limits = trio.current_time(), self._limits
-            # A connection that expects a request does not yield its place, so it must not stay long.
+            # A connection that expects a request does not yield its slot, so it must not stay long.
             idle_s = limits.head_timeout_s if self._slot.expects_request else limits.keep_alive_timeout_s
             self._reading.deadline = now_s + idle_s
             self._state.idle.add(self._reading)
@@ -204,36 +204,38 @@ class ClientConnection:
             with self._reading, self._state.while_idle(self._reading):
                 may_still_read = await self._read_requests()
                 await self._drain()
-            if self._http.finished or is_stopping() or not await self._has_late_bytes():
+            if self._http.finished or is_stopping() or not await self._has_bytes_at_deadline():
                 break
             self._reading = trio.move_on_after(LATE_S)
         self._client_ended = True
         if self._reading.cancelled_caught and not (self._idle or self._http.finished or is_stopping()):
             self._count_cut(True)
-        self._left_s = limits.half_closed_timeout_s if may_still_read else limits.linger_timeout_s
-        self._all_tasks.deadline = trio.current_time() + self._left_s
+        self._linger_s = limits.half_closed_timeout_s if may_still_read else limits.linger_timeout_s
+        self._all_tasks.deadline = trio.current_time() + self._linger_s
         await self._http.hang_up()
 
-    async def _has_late_bytes(self) -> bool:
-        """Return whether `_reading` has timed out, but bytes have arrived. They are then in `_late`."""
-        if self._reading.cancelled_caught and not self._late:
+    async def _has_bytes_at_deadline(self) -> bool:
+        """Return whether bytes arrived as `_reading` timed out. They are then in `_bytes_at_deadline`."""
+        if self._reading.cancelled_caught and not self._bytes_at_deadline:
             # A node that was frozen can notice its deadlines before it notices its sockets.
             with (
                 trio.move_on_after(0),
                 suppress(trio.BrokenResourceError, trio.ClosedResourceError, TlsError),
             ):
-                self._late = await self._receive(RECEIVE_BYTES_MAX, expected=True)
-        return bool(self._late)
+                self._bytes_at_deadline = await self._receive(RECEIVE_BYTES_MAX, expected=True)
+        return bool(self._bytes_at_deadline)
 
     async def _read_requests(self) -> bool:
         """Return whether the client may still be waiting for a response."""
         is_first = not self._reading.cancel_called
         while True:
             try:
-                data = self._late or await self._receive(self._receive_bytes(), expected=is_first)
-                self._late, self._may_write_now, is_first = b"", True, False
+                data = self._bytes_at_deadline or await self._receive(
+                    self._receive_bytes(), expected=is_first
+                )
+                self._bytes_at_deadline, self._may_write_now, is_first = b"", True, False
                 if self._reading.cancel_called:
-                    self._late = data
+                    self._bytes_at_deadline = data
                     return False
                 if data and self._http.between_requests and not self._http.finished:
                     self._slot.repeats_requests = _PREFERS_HEALTH.search(data) is not None
@@ -263,9 +265,9 @@ class ClientConnection:
     async def _resume(self) -> bool:
         """Call `ClientSlot.resume`, which has its own time limit. Nothing may cancel `_reading` meanwhile."""
         self._set_idle(False)
-        has_place = await self._slot.resume()
+        has_slot = await self._slot.resume()
         self._set_idle(True)
-        return has_place
+        return has_slot
 
     def _receive(self, bytes_max: int, *, expected: bool = False) -> Awaitable[bytes]:
         if self._tls is None:
@@ -368,7 +370,7 @@ class ClientConnection:
         if written < len(data) or self._sealed:
             sent = await self._write_rest(memoryview(data)[written:])
         if self._client_ended and sent:  # the client has stopped sending, but still reads
-            self._all_tasks.deadline = trio.current_time() + self._left_s
+            self._all_tasks.deadline = trio.current_time() + self._linger_s
 
     def _send_now(self, data: bytes) -> bool:
         """Write a part of a feed without waiting. Return False if some is left for the next write."""

@@ -17,8 +17,8 @@ from api.access.proxies import Sender
 from api.access.rules import Access
 from api.errors import Problem
 from api.http.limits import HttpLimits
-from api.http.outgoing import Outgoing
 from api.http.reply import FastTopics, Handler, Reply
+from api.http.send_budget import SendBudget
 from api.http.waiting import TOTAL, WaitingRoom
 from api.statistics import ServerStatistics
 from cluster.address import counted_address
@@ -61,7 +61,7 @@ class ServerState:
         idle: the connections between two requests, which a shutdown closes.
         kept: servers that share `statistics` count their connections together, so they must share this too.
         large_answers: the answers above `SMALL_ANSWER_BYTES_MAX` that are being sent to readers.
-        outgoing: the bytes of those answers.
+        send_budget: the bytes of those answers.
         config, context: what hypercorn's classes need.
     """
 
@@ -100,11 +100,11 @@ class ServerState:
         self.websocket_bytes = Pool("bytes of WebSocket messages", most, share_of(most, one))
         # The node checks the total, which includes the waits of other servers.
         self.awaited = Pool("records that wait for other nodes", math.inf, AWAITED_PER_ADDRESS_MAX)
-        # Slow readers must leave some places to posts, pings and probes.
-        places = min(limits.connections_max, limits.requests_max or limits.connections_max)
-        most = max(places * 15 // 16, 1)
+        # Slow readers must leave some slots to posts, pings and probes.
+        slots = min(limits.connections_max, limits.requests_max or limits.connections_max)
+        most = max(slots * 15 // 16, 1)
         self.large_answers = Pool("large answers at once", most, most)
-        self.outgoing = Outgoing()
+        self.send_budget = SendBudget()
         self.config = _hypercorn_config(limits)
         # `context.terminated` is set when the server stops.
         self.context = WorkerContext(None)
@@ -124,7 +124,7 @@ class ServerState:
         return True
 
     def full(self, address: str | None) -> str | None:
-        """Return which limit leaves no place for a request, as `WaitingRoom.wait` needs it."""
+        """Return which limit leaves no slot for a request, as `WaitingRoom.wait` needs it."""
         limits, counts = self.limits, self.statistics
         if limits.requests_max is None:
             return None
@@ -177,7 +177,7 @@ class ServerState:
             return []
         return [(b"dayfly-health", self._trouble().encode() or b"ok")]
 
-    async def wait_for_place(self, address: str | None) -> None:
+    async def wait_for_slot(self, address: str | None) -> None:
         """Wait while `full`, for at most `head_timeout_s`. The caller must check again."""
         if self.full(address) is None:
             return
@@ -304,7 +304,7 @@ class ClientSlot:
     A proxy reuses a connection for many clients. So a connection from a trusted proxy counts against the
     client of the current request, and against nobody between requests.
 
-    With `requests_max`, a connection that opens a feed trades its place for a subscriber's, and keeps that
+    With `requests_max`, a connection that opens a feed trades its slot for a subscriber's, and keeps that
     until its next request.
 
     Attributes:
@@ -342,21 +342,21 @@ class ClientSlot:
         self.is_closed = False
 
     async def open(self) -> bool:
-        """Count the new connection until `close`. Return False if there is no place for it."""
+        """Count the new connection until `close`. Return False if there is no slot for it."""
         state = self.state
         if state.make_room(self._own) is not None:
             # Each of those who wait has a file open, and they must leave some to the others.
             crowd = state.statistics.connections_subscribed + state.waiting_count
             files = state.statistics.connections_open + state.waiting_count
             if crowd < state.limits.connections_max * 3 // 4 and files < state.limits.connections_max:
-                await state.wait_for_place(self._own)
+                await state.wait_for_slot(self._own)
         if state.add_connection(self.holder):
             return True
         state.log_refused_connection(self._own)
         return False
 
     def keep(self, end: Callable[[], bool], now_s: float) -> None:
-        """Offer the place of this idle connection to new ones. For `end`, see `ServerState.kept`."""
+        """Offer the slot of this idle connection to new ones. For `end`, see `ServerState.kept`."""
         if not self.expects_request:
             self.state.kept[self] = end
             self.kept_s = now_s
@@ -364,7 +364,7 @@ class ClientSlot:
         self.expects_request = False
 
     def close(self) -> None:
-        """Give up the connection's place. A second call does nothing."""
+        """Give up the connection's slot. A second call does nothing."""
         if self.is_closed:
             return
         self.is_closed = True
@@ -402,8 +402,8 @@ class ClientSlot:
         return self.holder or self.subscriber or self.sender.plain_client
 
     async def resume(self) -> bool:
-        """Take a place for the request that follows a feed. Return False if none comes free."""
-        await self.state.wait_for_place(self._own)
+        """Take a slot for the request that follows a feed. Return False if none comes free."""
+        await self.state.wait_for_slot(self._own)
         if self._resume_now():
             return True
         self.state.statistics.connections_refused += 1

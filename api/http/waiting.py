@@ -6,8 +6,8 @@ import trio
 
 from cluster.address import counted_address
 
-# Stands for the total limit where an address stands for its own.
-TOTAL = ""
+# Stands for the total limit where an address stands for its own. It is no valid address.
+TOTAL = "*"
 
 
 class WaitingRoom:

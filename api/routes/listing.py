@@ -19,10 +19,10 @@ from api.feeds.encodings import RecordView, record_view
 from api.feeds.hub import Feeds
 from api.feeds.names import NAME_PARAMETER, requested_names
 from api.http.body import ListResponse, watching
-from api.http.held_answer import current_answer, no_room
-from api.http.outgoing import SMALL_BYTES_MAX
 from api.http.params import PREFIX_OF_IDS, WAIT_FOR_RECORDS, Query, parse_limit, parse_wait_s
 from api.http.reply import LISTED, listing_headers, not_modified
+from api.http.response_reservation import current_reservation, no_room
+from api.http.send_budget import SMALL_BYTES_MAX
 from api.openapi.declare import JSON, NDJSON, NOT_MODIFIED, TEXT, Parameter, ResponseDoc, operation
 from api.routes.catching_up import PREFER, require_ready_if_preferred
 from api.routes.selection import Selection
@@ -198,7 +198,7 @@ class Listing:
         self._node = feeds.node
         self._lock = lock
         self._scope = request.scope
-        self._held = current_answer()
+        self._reservation = current_reservation()
         self._poll_end_s: float | None = None
 
     async def page(self, limit: int) -> bytes:
@@ -221,12 +221,12 @@ class Listing:
                         more = True
                         break
                     (retracted if record.is_tombstone else records).append(msgspec.Raw(item))
-                elif not self._held.grow(size):  # Other requests run before the next piece.
+                elif not self._reservation.grow(size):  # Other requests run before the next piece.
                     return None
                 seq = next_seq
         page = self._of.page(records, self._cursor(seq), more, self.selection.position.reset, retracted)
         body = encode_line(page) + b"\n"
-        return body if self._held.resize(len(body)) else None
+        return body if self._reservation.resize(len(body)) else None
 
     async def lines(self, limit: int) -> AsyncGenerator[bytes]:
         """Yield NDJSON in pieces. An empty piece lets the server notice that the client has gone."""
@@ -234,7 +234,7 @@ class Listing:
         end_seq = self._node.store_statistics().seq
         while seq is not None and limit > 0:
             piece, count, next_seq = await self._lines_after(seq, end_seq, limit)
-            if self._held.resize(len(piece)):
+            if self._reservation.resize(len(piece)):
                 yield piece
                 del piece
                 seq, limit = next_seq, limit - count
@@ -270,11 +270,11 @@ class Listing:
             reader.notify()
 
         self._poll_end_s = trio.current_time() + wait_s
-        self._held.outgoing, self._held.free_bytes = self._feeds.outgoing, SMALL_BYTES_MAX
+        self._reservation.send_budget, self._reservation.free_bytes = self._feeds.send_budget, SMALL_BYTES_MAX
         if await self._skip():
             return
         prefixes, names = self.selection.prefixes, self.selection.names
-        reader = self._feeds.open("poll", self._held.address, len(prefixes), names)
+        reader = self._feeds.open("poll", self._reservation.address, len(prefixes), names)
         reader.watch(prefixes, names)
         reader.notify()  # a record may have come while `_skip` let other tasks run
         with closing(reader), trio.move_on_at(self._poll_end_s):
@@ -300,20 +300,20 @@ class Listing:
         return has_match
 
     async def _wait_for_room(self) -> None:
-        """Like `HeldAnswer.wait_or_refuse`, but a long poll is refused only at the end of its wait."""
-        if self._poll_end_s is None or self._held.has_begun:
-            await self._held.wait_or_refuse()
+        """Like `ResponseReservation.wait_or_refuse`, but a long poll is refused only when its wait ends."""
+        if self._poll_end_s is None or self._reservation.has_begun:
+            await self._reservation.wait_or_refuse()
             return
         has_room = False
 
         async def notify_of_room() -> None:
             nonlocal has_room
-            await self._held.wait_for_room()
+            await self._reservation.wait_for_room()
             has_room = True
             reader.notify()
 
-        # As an open feed, the poll takes no place from posts, and it is notified when the node stops.
-        reader = self._feeds.open("poll", self._held.address)
+        # As an open feed, the poll takes no slot from posts, and it is notified when the node stops.
+        reader = self._feeds.open("poll", self._reservation.address)
         with closing(reader), trio.move_on_at(self._poll_end_s):
             async with watching(self._scope, lambda _cut: reader.notify()), trio.open_nursery() as nursery:
                 nursery.start_soon(notify_of_room)

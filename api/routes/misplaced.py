@@ -39,7 +39,7 @@ def install(routes: Blueprint, node: Core) -> None:
     routes.after_app_request(_warn_of_ignored)
 
 
-def parse_placed(
+def parse_lenient(
     node: Core,
     body: bytes,
     decoder: msgspec.json.Decoder[_Value],

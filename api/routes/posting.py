@@ -39,7 +39,7 @@ from api.routes.misplaced import (
     ignore,
     ignored_in_request,
     own_fields,
-    parse_placed,
+    parse_lenient,
     warned,
     warning_of,
     with_misplaced,
@@ -51,7 +51,7 @@ from node.schema.json_lines import escape_breaks
 
 
 class _ExactRecord(PostedRecord, frozen=True, gc=False, forbid_unknown_fields=True):
-    """Fails on any other field, so that `parse_placed` can look at it."""
+    """Fails on any other field, so that `parse_lenient` can look at it."""
 
 
 _ADVICE = "; put your text into the field `raw`, or post any JSON as a text with Content-Type: text/plain"
@@ -111,7 +111,7 @@ async def answer_post(
 
 def _parse_record(node: Core, data: bytes, notes: list[str], advice: str, content_type: str) -> PostedRecord:
     names = PostedRecord.__struct_fields__
-    return parse_placed(
+    return parse_lenient(
         node=node,
         body=data,
         decoder=_DECODER,

@@ -16,7 +16,7 @@ from api.feeds.hub import Feeds, Reader
 from api.http.params import parse_json
 from api.publish import Publisher, ReceiptView, refusal
 from api.routes.catching_up import require_comparable
-from api.routes.misplaced import parse_placed, warning_of
+from api.routes.misplaced import parse_lenient, warning_of
 from api.websockets.socket import GOING_AWAY, TRY_AGAIN_LATER, UNSUPPORTED_DATA, Closed, Socket
 from eventbus import Wakeup
 from node.admission import PostedRecord
@@ -89,7 +89,7 @@ class _RefOnly(msgspec.Struct):
 
 
 class _ExactMessage(ClientMessage, frozen=True, forbid_unknown_fields=True):
-    """Fails on any other field, so that `parse_placed` can look at it."""
+    """Fails on any other field, so that `parse_lenient` can look at it."""
 
 
 class _WarnedMessage(ClientMessage, frozen=True):
@@ -165,7 +165,7 @@ class JsonSession:
     def _parse(self, data: bytes) -> ClientMessage:
         names = ClientMessage.__struct_fields__
         ignored: list[str] = []
-        message = _checked(parse_placed(self._feeds.node, data, _DECODER, names, _what_it_posts, ignored))
+        message = _checked(parse_lenient(self._feeds.node, data, _DECODER, names, _what_it_posts, ignored))
         if ignored:
             return _WarnedMessage(**msgspec.structs.asdict(message), warning=warning_of(ignored))
         return message

@@ -17,8 +17,8 @@ from cluster.broadcast.origin_watch import ORIGIN_SILENCE_S
 from cluster.broadcast.pull import Pull
 from cluster.discovery.beacon import BeaconSchedule
 from cluster.engine.contacts import PAUSE_S, ContactLog, Contacts
+from cluster.engine.delivery_probes import DeliveryProbes
 from cluster.engine.pings import Pings
-from cluster.engine.post_queries import PostQueries
 from cluster.engine.readiness import Readiness
 from cluster.engine.unsent import Unsent
 from cluster.membership.hyparview import HyParView
@@ -121,7 +121,7 @@ class Engine:
         self.full_stores = FullStores(self.membership.peers, holdings, self._reconciliation, config.ttl_ms)
         self.unsent = Unsent(self._peers, config.ttl_ms, lambda: self.machines.is_only_watched)
         self._pings = Pings(self.membership, self._reconciliation, holdings, self._link_state, self.unsent)
-        self._post_queries = PostQueries(self.membership.peers, self.unsent)
+        self._delivery_probes = DeliveryProbes(self.membership.peers, self.unsent)
         self._beacons = BeaconSchedule(rng)
         self.confirmations = Confirmations(node_id, self._peers, holdings, self.topology)
         self.token_table, self.registry_table = TokenTable(), RegistryTable()
@@ -154,7 +154,7 @@ class Engine:
         due_s = earliest(
             self._membership_s,
             self._pings.deadline_s,
-            self._post_queries.deadline_s,
+            self._delivery_probes.deadline_s,
             self._pull.deadline_s,
             self._dissemination.deadline_s,
             self._reconciliation.deadline_s,
@@ -353,7 +353,7 @@ class Engine:
                 return self._records_received(event, now)
             case io.RecordsPosted():
                 if self.machines.is_laptop:
-                    self._post_queries.posted(now)
+                    self._delivery_probes.posted(now)
                 effects = self._dissemination.posted(event.digests, event.large, now)
                 return effects + self.confirmations.holdings_changed(event.lost)
             case io.MessageReceived():
@@ -416,7 +416,7 @@ class Engine:
         self.members.met(event.ours, event.hello.seen)
         self._dissemination.link_up(peer)
         if self.machines.is_laptop:
-            self._post_queries.link_up(now)
+            self._delivery_probes.link_up(now)
         effects = self.tokens.link_up(event, now, awaited=not self.tokens_ready)  # before any record
         effects += self.registry.link_up(event, now, awaited=True)
         effects += self.hyparview.link_up(event, now) + self.confirmations.link_up(peer, now)
@@ -578,8 +578,8 @@ class Engine:
         due = self.liveness.publishes and self.members.due(now.s)
         effects = self._publish(now) if due else []
         effects += self._pings.tick(self._lag_ms, now) + self._dissemination.check_origins(now)
-        if peer := self._post_queries.take_due(now):
-            effects.append(self._pings.query(peer, self._lag_ms, now))
+        if peer := self._delivery_probes.take_due(now):
+            effects.append(self._pings.delivery_probe(peer, self._lag_ms, now))
         effects += self.hyparview.tick(now) + self._link_state.tick(now)
         self.liveness.follow_size(now.s)
         if self.liveness.hears_facts:

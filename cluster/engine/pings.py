@@ -6,7 +6,7 @@ lag of the sender's event loop. What equal fingerprints mean:
 - Two empty windows are always equal, so they are no agreement.
 - A retraction removes a settled record at once. So a pong may equal only the fingerprint that the ping had.
   That agreement dates from the sending of the ping, because a row may have been damaged since.
-- A query (`post_queries.py`) tells only the `Unsent` of its sender. It sets neither `Peer.in_sync` nor
+- A delivery probe (`Ping.is_query`) tells only the `Unsent` of its sender. It sets neither `Peer.in_sync` nor
   `Peer.clock_ms`, which alerts read together, and the sender's ordinary pings go on beside it.
 
 A message that has waited makes its sender's clock look behind, but never ahead. So a ping gives only a lower
@@ -70,7 +70,7 @@ class Pings:
         idle = [node for node in nodes if node in peers and not peers[node].open_pings]
         return [Send(node, self._make_ping(peers[node], lag_ms, now, until_ms)) for node in idle]
 
-    def query(self, node_id: bytes, lag_ms: int, now: Now) -> Effect:
+    def delivery_probe(self, node_id: bytes, lag_ms: int, now: Now) -> Effect:
         """Ask a peer whether it has all pending posts."""
         peer = self._membership.peers[node_id]
         return Send(node_id, self._make_ping(peer, lag_ms, now, self._unsent.last_ms + 1, is_query=True))

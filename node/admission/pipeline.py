@@ -144,7 +144,7 @@ class Admission:
                 self._last_ms = min(news[-1].record.time_stamp, stamps[-1])
                 self._hooks.on_posted(news, wall_ms)
         if len(news) < len(records):
-            self._tell_of_no_room(records, results, wall_ms)
+            self._notify_store_full(records, results, wall_ms)
         return submissions
 
     def precheck(self, posted: PostedRecord, wall_ms: int) -> Submission | None:
@@ -279,7 +279,7 @@ class Admission:
         """Add records of this node or of a peer. Unlike a client's, they may use the room for alarms."""
         return add_with_alarms(self._store, records, wall_ms, self._hooks.alarm_part, first_stays=first_stays)
 
-    def _tell_of_no_room(self, records: Sequence[Record], answers: Sequence[_Answer], wall_ms: int) -> None:
+    def _notify_store_full(self, records: Sequence[Record], answers: Sequence[_Answer], wall_ms: int) -> None:
         for record, answer in zip(records, answers, strict=True):
             if _lacks_room(record, answer):
                 self._hooks.on_no_room(record, wall_ms)
@@ -462,7 +462,7 @@ class Admission:
             self.totals["relayed"] += len(admitted.stored)
             self.totals["rejected"] += admitted.rejected
         if admitted.full:
-            self._tell_of_no_room(offered, answers, wall_ms)
+            self._notify_store_full(offered, answers, wall_ms)
         if large := set(large_among(offered)):
             admitted.large = [digest for digest in admitted.stored if digest in large]
         return admitted

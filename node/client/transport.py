@@ -37,7 +37,9 @@ _T = TypeVar("_T")
 
 
 class Transport:
-    """Threads may share a transport. After a fork or pickling, it begins anew. It need not be closed.
+    """Sends a client's requests, and fails over between its nodes.
+
+    Threads may share a transport. After a fork or pickling, it begins anew. It need not be closed.
 
     Attributes:
         warn: is given a sentence when an answer comes from a node that lacks records, or when a watch

@@ -24,7 +24,7 @@ from api.http.exchange import Exchange
 from api.http.params import TIMEOUT, WAIT_FOR_NODES
 from api.http.reply import json_response
 from api.openapi.declare import BYTES, JSON, ResponseDoc, operation
-from api.publish import Wait, accepted, wait_until_saved
+from api.publish import Wait, accepted, require_saved
 from api.routes.catching_up import require_ready
 from api.routes.posting import requested_wait
 from node.admission import PostResult, Submission
@@ -173,7 +173,7 @@ async def _store(
             assert item.result is not None
             record, is_new = accepted(node, item.result)
             if node.commit_number((record,)):  # this raises why the disk has failed
-                await wait_until_saved(node, record)
+                await require_saved(node, record)
             if not is_new and name_of(record) in dropped:
                 await receiver.restore(item.posted, record)
             file, _, warning = receiver.received(record, is_new)

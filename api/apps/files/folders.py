@@ -14,7 +14,7 @@ from api.apps.series.values import check_name
 from api.errors import Problem
 from api.http.params import TIMEOUT, TTL, WAIT_FOR_NODES
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
-from api.publish import Wait, accepted, begin_wait, wait_until_all_saved, wait_until_saved
+from api.publish import Wait, accepted, begin_wait, require_all_saved, require_saved
 from api.routes.catching_up import require_ready
 from api.routes.posting import requested_wait
 from node.admission import OwnRecord
@@ -148,7 +148,7 @@ class _Indexes:
                 outdated = own
             is_repeated = len(own) == len(read) == 1 and replace(earlier[0], sent_ms=new.sent_ms) == new
             if is_repeated and node.ends_at(own[0].record) >= ends_ms:
-                await wait_until_saved(node, own[0].record)
+                await require_saved(node, own[0].record)
                 return own[0]
             file = await self._write(new, ends_ms)
             if index.coming:  # Only a node that holds it can renew it, and this one may die.
@@ -207,7 +207,7 @@ class _Indexes:
         node = self._node
         submission = await write_index(node.uploads, stored, ends_ms, node.config.ttl_ms)
         record, _ = accepted(node, submission)
-        await wait_until_saved(node, record)
+        await require_saved(node, record)
         file = node.files.get(record.id)
         if file is None:
             raise Problem("busy", "the index was retracted while it was stored; send the folder again")
@@ -219,7 +219,7 @@ class _Indexes:
             accepted(node, node.admission.retract(file.record.id, None, node.wall_ms(), own=True))[0]
             for file in files
         ]
-        await wait_until_all_saved(node)
+        await require_all_saved(node)
         return tombstones
 
 

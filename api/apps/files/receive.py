@@ -26,7 +26,7 @@ from api.http.limits import HttpLimits
 from api.http.params import check_utf8
 from api.http.reply import media_type, warning_header
 from api.openapi.declare import EXTENDED_RECORD
-from api.publish import Wait, accepted, begin_wait, take_warning, wait_until_saved
+from api.publish import Wait, accepted, begin_wait, require_saved, take_warning
 from api.routes.catching_up import require_ready
 from api.routes.misplaced import (
     ignore,
@@ -207,7 +207,7 @@ class Receiver:
         # Do this before the wait, in which the request can be cancelled.
         if (to_targets or goes_to_targets()) and (file := self.node.files.get(record.id)):
             (forward or self.node.targets.add)(file)
-        await wait_until_saved(self.node, record)
+        await require_saved(self.node, record)
         if not is_new:
             await self.node.uploads.opened.wait()  # by then the node knows its indexes
             if await self.dropped.among([name_of(record)]):
@@ -221,7 +221,7 @@ class Receiver:
             return
         posted = replace(posted, signature=None).as_value(*new_value_id(name_of(repeated), node.wall_ms()))
         record, _ = accepted(node, self._submit(posted, self.permitted(posted).record(repeated.raw)))
-        await wait_until_saved(node, record)
+        await require_saved(node, record)
 
     def received(self, record: Record, is_new: bool, *, encode: bool = True) -> ReceivedFile:
         """Call this once the record is durable. Raises Problem if it has lost its id meanwhile."""

@@ -32,7 +32,7 @@ from api.errors import Problem
 from api.http.body import client_address
 from api.http.params import parse_nodes
 from api.openapi.declare import BYTES, TEXT, Parameter, ResponseDoc, operation
-from api.publish import Wait, wait_until_saved
+from api.publish import Wait, require_saved
 from api.routes.posting import requested_wait
 from cluster.address import counted_address
 from node.apps.files.uploads import RESUMABLE_MAX, Upload
@@ -263,7 +263,7 @@ class _Tus:
         node = self._receiver.node
         if upload.published:
             if record := node.get(upload.published):  # the last request may have ended too early
-                await wait_until_saved(node, record)
+                await require_saved(node, record)
         elif upload.offset == upload.length:
             file, _, upload.details["warning"] = await self._receiver.publish(upload)
             if "wait" in upload.details:

@@ -18,7 +18,7 @@ from api.errors import Problem
 from api.http.params import parse_json, parse_limit
 from api.http.reply import json_response
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
-from api.publish import wait_until_all_saved
+from api.publish import require_all_saved
 from api.routes.catching_up import misses_need_ready
 from api.routes.posting import body_bytes
 from node.apps.files.files import File
@@ -106,7 +106,7 @@ def make_blueprint(node: Node) -> Blueprint:
                 problem.code, "this file cannot be encoded; a token that may read it learns why"
             ) from None
         if view.state != "ready":
-            await wait_until_all_saved(node)
+            await require_all_saved(node)
         headers = {**VIDEO_HEADERS, "location": video_path(view.id)} if _may_read(view) else VIDEO_HEADERS
         response = json_response(replace(_shown(view), resource_id=posted.resource_id), headers)
         response.status_code = 200 if view.state == "ready" else 202
@@ -130,7 +130,7 @@ def _add_orders(routes: Blueprint, node: Node) -> None:
         require_encode()
         videos.retry(job := await _job(node, key, current_grant().may_post))
         view = videos.describe(job)
-        await wait_until_all_saved(node)
+        await require_all_saved(node)
         return json_response(_shown(view), VIDEO_HEADERS)
 
     @routes.delete("/v1/jobs/<key>")
@@ -143,7 +143,7 @@ def _add_orders(routes: Blueprint, node: Node) -> None:
         A job that has ended stays as it is."""
         videos.cancel(job := await _job(node, key, current_grant().may_retract))
         view = videos.describe(job)
-        await wait_until_all_saved(node)
+        await require_all_saved(node)
         return json_response(_shown(view), VIDEO_HEADERS)
 
 

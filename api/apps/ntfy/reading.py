@@ -24,9 +24,9 @@ from api.feeds.hub import Feeds, Reader
 from api.feeds.reader import KeepAlive
 from api.http.body import ListResponse, Live, LiveResponse
 from api.http.exchange import Exchange, SendNow
-from api.http.held_answer import current_answer, holding_answer, no_room
 from api.http.params import Query
 from api.http.reply import Reply
+from api.http.response_reservation import current_reservation, no_room, reserving_response
 from api.routes.catching_up import is_incomplete, until_damage
 from api.websockets.listen import send_feed
 from api.websockets.socket import Closed, Socket
@@ -159,8 +159,10 @@ class TopicFeeds:
         )
         if wanted.polls:
             await socket.accept()
-            with holding_answer(Exchange.of(socket.scope).state.outgoing, socket.address) as held:
-                held.has_begun = True
+            with reserving_response(
+                Exchange.of(socket.scope).state.send_budget, socket.address
+            ) as reservation:
+                reservation.has_begun = True
                 stored = _stored(self._node, wanted)
                 async with aclosing(until_damage(self._node, stored, damaged_before)) as pieces:
                     async for frames in pieces:
@@ -242,20 +244,20 @@ def _poll_response(node: Node, wanted: WantedMessages, headers: dict[str, str]) 
 
 async def _stored(node: Node, wanted: WantedMessages, taken: bytes = b"") -> AsyncGenerator[bytes]:
     """Yield `taken`, which was read from the feed already, and then the rest."""
-    held, end_seq = current_answer(), node.store_statistics().seq
-    if not held.resize(len(taken)):
+    reservation, end_seq = current_reservation(), node.store_statistics().seq
+    if not reservation.resize(len(taken)):
         raise no_room()
     if taken:
         yield taken
     del taken  # a retracted text must not stay in memory
     while wanted.feed.passed_seq < end_seq:
-        chunk = wanted.feed.next_chunk(held.size_max)
+        chunk = wanted.feed.next_chunk(reservation.size_max)
         if chunk is not None:
-            held.resize(len(chunk.data))
+            reservation.resize(len(chunk.data))
             yield chunk.data
             del chunk
         elif wanted.feed.is_behind:
-            await held.wait_or_refuse()
+            await reservation.wait_or_refuse()
         else:
             break
         await trio.lowlevel.checkpoint()

@@ -18,7 +18,7 @@ from api.errors import Problem, unreadable
 from api.feeds.hub import Feeds, Reader
 from api.http.connection import RECEIVE_BYTES_MAX, WRITE_BYTES
 from api.http.exchange import log_failure
-from api.http.outgoing import SMALL_BYTES_MAX
+from api.http.send_budget import SMALL_BYTES_MAX
 from api.http.server import listen_for_clients, serve_until
 from api.http.state import CURRENT_SLOT, ClientSlot, ServerState
 from api.http.tls import begins_with_tls
@@ -177,7 +177,7 @@ class _Connection:
         async with self._send_lock:
             size, messages = self._session.messages()
             if size > SMALL_BYTES_MAX:
-                await reader.feeds.outgoing.wait(reader.address)
+                await reader.feeds.send_budget.wait(reader.address)
             reader.hold(min(size, COMMAND_BYTES_MAX))  # one message at a time is in memory
             for message in messages:
                 await self._write(message)

@@ -15,9 +15,9 @@ from api.apps.series.views import HistoryView, RetractedSeriesView
 from api.apps.series.visible import visible_value
 from api.errors import Problem
 from api.feeds.encodings import record_view
-from api.http.held_answer import current_answer, no_room
 from api.http.params import Query, check_utf8, parse_limit
 from api.http.reply import json_response, not_modified
+from api.http.response_reservation import current_reservation, no_room
 from api.openapi.declare import JSON, TEXT
 from api.publish import (
     SLICE_LINES,
@@ -25,8 +25,8 @@ from api.publish import (
     accepted,
     begin_wait,
     partly_done,
+    require_all_saved,
     wait_for_registry,
-    wait_until_all_saved,
 )
 from api.routes.catching_up import require_ready, require_ready_if_preferred
 from api.routes.listing import PAGE_BYTES_MAX, PAGE_RECORDS_DEFAULT, PAGE_RECORDS_MAX
@@ -117,7 +117,7 @@ async def _history_page(node: Node, name: str, before: Rank | None, limit: int) 
             if chars >= PAGE_BYTES_MAX:
                 return values
             chars += len(record.raw)
-        if not current_answer().grow(chars):  # Other requests may run before the next slice.
+        if not current_reservation().grow(chars):  # Other requests may run before the next slice.
             raise no_room()
         await slices.checkpoint()
     return values
@@ -204,7 +204,7 @@ async def _retract_records(
     if error:
         raise Problem("not-durable", f"{error}; the values are gone from memory, but not from the disk")
     if not stored:
-        await wait_until_all_saved(node)
+        await require_all_saved(node)
     return stored
 
 

@@ -189,7 +189,10 @@ def is_video(manifest: Manifest) -> bool:
 
 
 class JobIndex:
-    """`held` looks up a record by id, hidden records and tombstones included."""
+    """Indexes the video jobs that the store's records describe.
+
+    `held` looks up a record by id, hidden records and tombstones included.
+    """
 
     def __init__(self, held: Callable[[str], Record | None], ttl_ms: int) -> None:
         self.held = held

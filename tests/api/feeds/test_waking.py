@@ -14,7 +14,7 @@ from api.errors import Problem
 from api.feeds import hub
 from api.feeds.encodings import NdjsonEncoding
 from api.feeds.notices import NOTICES_MAX
-from api.http import outgoing
+from api.http import send_budget
 from api.http.state import ClientSlot, ServerState
 from eventbus import RecordExpired
 from tests.api.live import AUTO_LIMITS, live, make_node, post
@@ -83,7 +83,7 @@ async def test_idle_readers_add_no_pause_and_their_prefixes_are_bounded(monkeypa
 
 
 async def test_large_chunks_wait_for_room_and_small_ones_do_not(monkeypatch, autojump_clock):
-    monkeypatch.setattr(outgoing, "OUTGOING_BYTES_PER_ADDRESS_MAX", 10_000)
+    monkeypatch.setattr(send_budget, "SEND_BYTES_PER_ADDRESS_MAX", 10_000)
     node = make_node()
     feeds = Feeds(node)
     slow, second, small = subscribe(feeds, "big/"), subscribe(feeds, "big/"), subscribe(feeds, "small/")

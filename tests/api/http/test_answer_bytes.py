@@ -9,7 +9,7 @@ import trio
 
 from api import FeedLimits
 from api.feeds.cursor import Position
-from api.http import outgoing
+from api.http import send_budget
 from api.routes.listing import PAGE_BYTES_MAX
 from api.routes.selection import Selection
 from tests.api.live import AUTO_LIMITS, live, make_node, post
@@ -25,8 +25,8 @@ HUGE = "\x01" * 1_000_000
 @pytest.fixture(autouse=True)
 def little_room(monkeypatch):
     """One `HUGE` answer takes all the room of its address, and three take all the room of the node."""
-    monkeypatch.setattr(outgoing, "OUTGOING_BYTES_PER_ADDRESS_MAX", 5_000_000)
-    monkeypatch.setattr(outgoing, "OUTGOING_BYTES_MAX", 15_000_000)
+    monkeypatch.setattr(send_budget, "SEND_BYTES_PER_ADDRESS_MAX", 5_000_000)
+    monkeypatch.setattr(send_budget, "SEND_BYTES_MAX", 15_000_000)
 
 
 def crowded():
@@ -95,11 +95,11 @@ async def test_one_address_cannot_take_all_the_room_and_static_files_need_none()
 async def test_a_list_that_has_begun_waits_for_room_and_loses_nothing(target, monkeypatch):
     waiting = trio.Event()
 
-    async def wait(self, address, wait=outgoing.Outgoing.wait):
+    async def wait(self, address, wait=send_budget.SendBudget.wait):
         waiting.set()
         await wait(self, address)
 
-    monkeypatch.setattr(outgoing.Outgoing, "wait", wait)
+    monkeypatch.setattr(send_budget.SendBudget, "wait", wait)
     monkeypatch.setattr("api.routes.selection.PIECE_RECORDS", 1)
     monkeypatch.setattr("api.core_routes.LISTING_PIECE_RECORDS", 1)
     async with crowded() as it:
@@ -133,7 +133,7 @@ async def test_a_long_poll_waits_for_room_unless_its_answer_is_small(accept):
         await eventually(lambda: it.feeds.statistics.opened["poll"] == 4)  # `large` waits a second time
         await stalled.reset()
         assert b'"large/1"' in (await large.answer()).body
-        await eventually(lambda: it.feeds.outgoing.total == 0)
+        await eventually(lambda: it.feeds.send_budget.total == 0)
 
 
 @pytest.mark.heavy_after_first

@@ -88,7 +88,10 @@ class HeldFailures:
         return [PlanRecord(id, time_stamp=held.planned, planned=held.planned, message_id="", forget_ms=0)]
 
     def release(self, name: str, wall_ms: int) -> None:
-        """Forget the held failure of this check, if it has one. The least version spares a later one."""
+        """Forget the held failure of this check, if it has one.
+
+        The tombstone gets the lowest possible version, so a newer failure wins.
+        """
         if name in self._table.of_kind(HELD):
             self._erase_text(name, wall_ms)
             self._write([self._table.tombstone(f"{HELD}/{name}", 0)])
