@@ -7,8 +7,9 @@ A feed has the order of arrival, so an old value can follow a newer one. Rules:
   value, because an earlier run may have published a newer one.
 - Only a published outdated value causes a correction. A restart alone must not override a newer command
   at the broker.
-- Corrections wait for the feed's next checkpoint, which a node sends only to a reader that has caught up. So
-  a backlog causes one for each name, and none if it ends on the current value.
+- A correction waits for the feed's next checkpoint, which a node sends only to a reader that has caught up,
+  and for a pause in the name's outdated values. So a backlog causes one for each name, and none if it ends on
+  the current value.
 - A name's last outdated value counts as done only after its correction, so a crash in between repeats both.
 """
 
@@ -16,6 +17,7 @@ import math
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 
 import trio
@@ -32,8 +34,14 @@ from validator.series import Rank, ending_in, name_in, rank_in
 # The node is asked again about a name that has been forgotten.
 NAMES_MAX = 100_000
 
+# The pause after a name's last outdated value. The node itself may still be copying more of them.
+PAUSE_S = 2.0
+
 # Early releases send no checkpoints, and a bridge that never catches up gets none.
-CORRECTION_WAIT_S = 30.0
+PAUSE_WITHOUT_CHECKPOINT_S = 30.0
+
+# How often due corrections are looked for. A feed sends a line at least every few seconds.
+_LOOK_EVERY_S = 0.5
 
 # While the node has not answered about a name, each of its values counts as outdated.
 _UNKNOWN: Rank = (sys.maxsize, b"")
@@ -109,6 +117,15 @@ class CorrectingSink:
         return current
 
 
+@dataclass(slots=True)
+class _Held:
+    """The delivery of an outdated value, whose correction is due `pause_s` after `published_s`."""
+
+    delivery: Delivery
+    published_s: float
+    pause_s: float = PAUSE_WITHOUT_CHECKPOINT_S
+
+
 class CorrectingRunner(SinkRunner):
     """Runs a `CorrectingSink`. Records and corrections share one slot, so they keep their order."""
 
@@ -122,39 +139,46 @@ class CorrectingRunner(SinkRunner):
         self._outdated = sink.outdated
         self._corrections = Sink(sink.correct)
         self._release = done
-        self._held: dict[str, Delivery] = {}  # the deliveries of `_outdated`
-        self._due_s = math.inf
+        self._held: dict[str, _Held] = {}  # It has the same names as `_outdated`.
+        self._look_at_s = -math.inf
 
     async def _start(self, delivery: Delivery, running: trio.Nursery) -> None:
         await super()._start(delivery, running)
-        if delivery.checkpoint or trio.current_time() >= self._due_s:
-            await self._free.acquire()
-            running.start_soon(self._correct_all)
+        if not delivery.checkpoint and trio.current_time() < self._look_at_s:
+            return
+        await self._free.acquire()
+        now_s = trio.current_time()
+        self._look_at_s = now_s + _LOOK_EVERY_S
+        if delivery.checkpoint:
+            for held in self._held.values():
+                held.pause_s = PAUSE_S
+        due = [name for name, held in self._held.items() if now_s >= held.published_s + held.pause_s]
+        running.start_soon(self._correct, due)
 
     async def _finish(self) -> None:
         await self._free.acquire()
-        await self._correct_all()
+        await self._correct([*self._held])
 
     def _hold_if_outdated(self, delivery: Delivery) -> None:
         assert delivery.record is not None
         name = _name(delivery.record)
         outdated = self._outdated.get(name)
-        if name in self._held and self._held[name].record is not outdated:
-            self._release(self._held.pop(name))
+        if name in self._held and self._held[name].delivery.record is not outdated:
+            self._release(self._held.pop(name).delivery)
         if delivery.record is outdated:
-            self._held[name] = delivery
-            self._due_s = min(self._due_s, trio.current_time() + CORRECTION_WAIT_S)
+            self._held[name] = _Held(delivery, trio.current_time())
         else:
             self._release(delivery)
 
-    async def _correct_all(self) -> None:
-        self._due_s = math.inf
+    async def _correct(self, names: list[str]) -> None:
+        """Publish the current values, and free the slot that the caller has taken."""
         try:
-            for name, record in [*self._outdated.items()]:
+            for name in names:
+                record = self._outdated[name]
                 if not await self._corrections.deliver(record, partial(self._report, record), self._stopping):
                     return
                 del self._outdated[name]
-                self._release(self._held.pop(name))
+                self._release(self._held.pop(name).delivery)
         finally:
             self._free.release()
 

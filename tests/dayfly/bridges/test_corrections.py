@@ -5,7 +5,7 @@ import trio
 from msgspec.structs import replace
 
 from dayfly import NodeUnreachable, ReceivedRecord
-from dayfly.bridges.corrections import CORRECTION_WAIT_S, CorrectingRunner, CorrectingSink
+from dayfly.bridges.corrections import CorrectingRunner, CorrectingSink
 from node.client.progress import Delivery
 
 
@@ -34,15 +34,15 @@ class Bridge:
         self.published.append(record.raw)
 
     async def run(self, feed):
-        """Run a feed of values, `echo-N` from the broker, `plain` records, `checkpoint` and a `pause`."""
+        """Run a feed of values, `echo-N` from the broker, `plain` records, `checkpoint` and pauses: `3s`."""
         words = iter(feed.split())
 
         async def wait_for_batch():
             word = next(words, None)
             if word is None:
                 return []
-            if word == "pause":
-                await trio.sleep(CORRECTION_WAIT_S + 1)
+            if word.endswith("s"):
+                await trio.sleep(int(word[:-1]))
                 return [Delivery(None, "", "")]
             if word == "checkpoint":
                 return [Delivery(None, "", "", checkpoint="any")]
@@ -63,21 +63,21 @@ class Bridge:
         ([6], "checkpoint", "", 0),
         ([1], "1 checkpoint 2 3 checkpoint", "1 2 3", 1),
         ([3], "1 2 3 checkpoint", "1 2 3", 1),
-        ([6], "6 1 plain 2 checkpoint plain checkpoint", "6 1 plain 2 6 plain", 2),
-        ([6], "1 2 checkpoint plain", "1 2 6 plain", 2),
+        ([6], "6 1 plain 2 checkpoint 3s plain checkpoint", "6 1 plain 2 6 plain", 2),
+        ([6], "1 checkpoint 1s 2 checkpoint 3s plain", "1 2 6 plain", 2),
         ([6], "1", "1 6", 2),
         ([1, 6], "1 echo-6 2 checkpoint", "1 2 6", 2),
-        ([6, 2], "6 2 checkpoint 3 checkpoint", "6 2 3", 2),
+        ([6, 2], "6 2 checkpoint 3s 3 checkpoint", "6 2 3", 2),
         ([6, None], "6 2 checkpoint", "6 2", 2),
-        (["down", "down", 6], "1 2 checkpoint plain", "1 2 6 plain", 3),
-        ([6], "6 1 plain pause plain", "6 1 plain 6 plain", 2),
+        (["down", "down", 6], "1 2 checkpoint 3s plain", "1 2 6 plain", 3),
+        ([6], "6 1 3s plain 31s plain", "6 1 plain 6 plain", 2),
     ],
 )
 async def test_a_backlog_ends_on_the_current_value(autojump_clock, answers, feed, published, asked):
     bridge = Bridge(*answers)
     await bridge.run(feed)
     assert (bridge.published, bridge.asked) == (published.split(), asked)
-    records = [word for word in feed.split() if word not in ("checkpoint", "pause")]
+    records = [word for word in feed.split() if word not in ("checkpoint", "1s", "3s", "31s")]
     assert sorted(text for text, _ in bridge.done) == sorted(records)
 
 
