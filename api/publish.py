@@ -124,7 +124,7 @@ async def publish(node: Core, posted: PostedRecord) -> tuple[Record, bool]:
 async def publish_with_receipt(node: Core, posted: PostedRecord, wait: Wait | None = None) -> ReceiptView:
     if wait is not None:
         posted = permitted(node, posted)
-        return await _settle(node, lambda: node.submit_many((posted,))[0], wait)
+        return await _submit_and_wait(node, lambda: node.submit_many((posted,))[0], wait)
     record, is_new = await publish(node, posted)
     return _receipt_views(node, (record,), stored=is_new)[0]
 
@@ -132,11 +132,14 @@ async def publish_with_receipt(node: Core, posted: PostedRecord, wait: Wait | No
 async def retract(node: Core, id: str, signature: str | None, wait: Wait | None = None) -> ReceiptView:
     """Like `publish_with_receipt`, for a tombstone."""
     _require_retract(id)
-    return await _settle(node, lambda: node.retract(id, signature), wait)
+    return await _submit_and_wait(node, lambda: node.retract(id, signature), wait)
 
 
 async def wait_for_registry(node: Core) -> None:
-    """Wait until a change of the registry may be acknowledged. Raises Problem."""
+    """Wait until a change of the registry may be acknowledged. Raises Problem.
+
+    The registry is the replicated table of what outlasts the TTL, such as members and checks.
+    """
     error = f"the disk has not answered for {REGISTRY_SAVE_S_MAX:.0f} s"
     with trio.move_on_after(REGISTRY_SAVE_S_MAX):
         error = await node.cluster.registry.wait_until_saved()
@@ -315,7 +318,10 @@ def begin_wait(node: Core, records_max: int, wait: Wait | None) -> Generator[Wai
 
 
 def take_warning(node: Core, record: Record) -> str:
-    """Return, once, what the client must know of the record that it has posted: that it has ended a check."""
+    """Return, only once, the warning for the client that has posted this record, or "".
+
+    For example, the post may have ended a check, so that a missing report no longer raises an alarm.
+    """
     return node.take_warnings((record,)).get(record.digest, "")
 
 
@@ -326,7 +332,7 @@ def refusal(id: str, problem: Problem) -> ReceiptView:
     )
 
 
-async def _settle(node: Core, act: Callable[[], Submission], wait: Wait | None) -> ReceiptView:
+async def _submit_and_wait(node: Core, act: Callable[[], Submission], wait: Wait | None) -> ReceiptView:
     with begin_wait(node, 1, wait) as waiter:
         view, record = _receipt(node, act())
         if waiter is not None:

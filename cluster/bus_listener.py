@@ -34,7 +34,7 @@ class OwnPosts:
                 if not event.source and self._links:
                     self._records.append(event.record)
             elif type(event) is RecordRetracted and event.loser and not event.source:
-                self._feed(RecordsPosted((), (), (event.loser,)))
+                self._feed(RecordsPosted(digests=(), lost=(event.loser,)))
         if len(self._records) >= GATHERED_MAX:
             self.send()
         elif self._records:

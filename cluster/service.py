@@ -103,7 +103,7 @@ class ClusterService:
         self._clock = clock
         self._incarnation = clock().wall_ms
         self.engine = Engine(node_id, config.engine, replica, Random(node_id))
-        self.unsent = self.engine.unsent
+        self.unsent = self.engine.unsent  # the posts that no peer has confirmed, even if they were pushed
         self._replica = MemberOverlay(replica, self.engine.members, clock)
         self.links: dict[bytes, Link] = {}
         self.on_link_up: Callable[[], None] = lambda: None
@@ -143,7 +143,7 @@ class ClusterService:
         self.data_connections = DataConnections(
             node_id, self._send_all, self._connector.dial, config.file_rate, self.engine.topology, bus.guard
         )
-        self.census = Census(self.engine)
+        self.census = Census(self.engine)  # the nodes besides the peers that may keep files
         self._intake = Intake(self._replica, self.feed, self.data_connections.received, is_disk_behind)
         self.discovery = Discovery(*config.group or ("", 0), lan=config.lan, codec=self.security.beacons)
 
@@ -235,6 +235,7 @@ class ClusterService:
         return lost_names(self.engine)
 
     def has_callers(self) -> bool:
+        """Return whether this node has or awaits peers that can dial it, but that it cannot dial."""
         return self.engine.roster.has_callers
 
     def addresses(self) -> list[str]:
@@ -242,9 +243,11 @@ class ClusterService:
         return known_addresses(self.engine)
 
     def contacts(self, now: Now) -> Contacts:
+        """Return what this node has heard from whom since its start or last pause."""
         return self.engine.contacts(now)
 
     def reached(self) -> set[str]:
+        """Return the ids, in hex, of the other nodes that are linked or reached through others."""
         return self.engine.reached()
 
     def use_keys(self, keys: Sequence[ClusterKey]) -> None:
@@ -490,6 +493,7 @@ class ClusterService:
             self.feed(io.NameResolved(join, (), str(error)))
 
     async def _dial(self, address: str, *, is_hint: bool = False) -> None:
+        """Connect to an address. `is_hint` means that only beacons have named it."""
         await self._connector.dial(address, on_failure=self._dial_failed, is_hint=is_hint)
 
     def _dial_failed(self, failed: io.DialFailed) -> None:

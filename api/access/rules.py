@@ -92,7 +92,8 @@ class Access:
             under it, and rebind it to loopback. So `Sender.client` takes no such request for a local one.
         policies: the exceptions that routes declare; `create_app` adds them.
         ntfy_paths: set by `create_app`, for the server: it treats their errors and large bodies apart.
-        named: set by `create_app`, which knows the node.
+        named: the tokens of the cluster's token table. Set by `create_app`, which knows the node.
+        unencrypted: notes valid secrets that crossed a network without TLS. It refuses them only if told to.
         session_grant: finds the grant of a cookie or `X-Session-Id`. Not asked on a wholly open node.
     """
 
@@ -162,8 +163,8 @@ class Access:
         problem = self._check_site(headers, method, query, address, now_s, is_websocket=is_websocket)
         policy = self.policies.of(method, path)
         # A CORS preflight has no credentials.
-        may_ask = method == "OPTIONS" and self.cors_headers(headers)
-        if problem is not None or policy.is_probe or may_ask:
+        is_preflight = method == "OPTIONS" and self.cors_headers(headers)
+        if problem is not None or policy.is_probe or is_preflight:
             return problem or _UNCHECKED
         if not self._is_open:
             CURRENT_HEADERS.set(headers)
@@ -237,7 +238,7 @@ class Access:
             return self.unencrypted.check(ADMIN, _ADMIN_LABEL)
         if self._is_open:  # ntfy's clients send the tokens of other servers
             return self._by_flags
-        if problem := self.check_guess(address, now_s):
+        if problem := self.check_guess_rate(address, now_s):
             return problem
         if (rights := known.right_of(authorization)) is not None:
             grant = self.grant_of_flag(rights, partial(self._still_has, authorization, known, rights))
@@ -247,7 +248,8 @@ class Access:
             return not_ready()
         return self.charge_guess(address, now_s)
 
-    def check_guess(self, address: str, now_s: float) -> Problem | None:
+    def check_guess_rate(self, address: str, now_s: float) -> Problem | None:
+        """Return a refusal if the address has sent too many wrong secrets lately."""
         if (wait_s := self._guesses.delay_s(address, now_s)) <= 0:
             return None
         self._statistics.requests_unauthorized += 1

@@ -91,7 +91,7 @@ class ClientConnection:
 
     async def run(self) -> None:
         try:
-            client = _plain(self._transport.socket.getpeername())
+            client = _host_and_port(self._transport.socket.getpeername())
         except OSError:
             return  # the client has reset the connection already
         self._slot = ClientSlot(self._state, client[0])
@@ -135,7 +135,7 @@ class ClientConnection:
         return None
 
     async def _serve(self, client: tuple[str, int]) -> None:
-        is_https, server = self._tls is not None, _plain(self._transport.socket.getsockname())
+        is_https, server = self._tls is not None, _host_and_port(self._transport.socket.getsockname())
         self._slot.sender.connected(server[0], is_tls=is_https)
         tasks = ConnectionTasks(
             self._state,
@@ -427,5 +427,5 @@ class ClientConnection:
         self._transport.socket.close()
 
 
-def _plain(address: tuple[Any, ...]) -> tuple[str, int]:
+def _host_and_port(address: tuple[Any, ...]) -> tuple[str, int]:
     return unmapped(address[0]), address[1]

@@ -58,7 +58,7 @@ class Passwords:
         return found
 
     def _require_guess(self, address: str) -> None:
-        if problem := self._access.check_guess(address, trio.current_time()):
+        if problem := self._access.check_guess_rate(address, trio.current_time()):
             raise problem
 
     @asynccontextmanager

@@ -171,6 +171,7 @@ class Dissemination:
             self._pull.announced(peer, origin, missing, now.s, at_once=True)
 
     def alive(self, peer: bytes) -> None:
+        """Note that the peer has finished pushing for now, so that its silence is not taken for a crash."""
         self._mesh.origins.stop_waiting(peer)
 
     def want(self, peer: bytes, message: Want) -> list[Effect]:

@@ -33,12 +33,12 @@ class Intake:
         self,
         replica: Replica,
         feed: Callable[[Input], None],
-        about_files: Callable[[bytes, Have | OpenLine], None],
+        on_file_message: Callable[[bytes, Have | OpenLine], None],
         is_disk_behind: Callable[[], bool],
     ) -> None:
         self._replica = replica
         self._feed = feed
-        self._about_files = about_files
+        self._on_file_message = on_file_message
         self._is_disk_behind = is_disk_behind
         self.records_total = 0
 
@@ -60,7 +60,7 @@ class Intake:
                 if isinstance(message, (Push, Page)):
                     self._admit(link, message, slice(start, start + ADMIT_RECORDS))
                 elif isinstance(message, (Have, OpenLine)):
-                    self._about_files(link.peer, message)
+                    self._on_file_message(link.peer, message)
                 else:
                     self._feed(MessageReceived(link.peer, message))
 

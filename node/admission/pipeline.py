@@ -201,12 +201,13 @@ class Admission:
         self._last_ms = own_ms
         self.totals["retracted"] += 1
         notes = self._note_series(made, answer.loser, wall_ms)
+        # A veto is a hidden tombstone. It keeps a retracted file from returning as a version of its name.
         if held is not None and (veto := veto_id(held)):
             notes += self._store_note(veto, "", made.time_stamp, wall_ms)
         self._bus.publish(_retracted(made, answer.loser, ""), RecordStored(answer.seq, made, ""), *notes)
         return Submission(PostResult.STORED, made, held=held is not None)
 
-    def write_error(self, wall_ms: int, *, needs_disk: bool = True) -> Submission | None:
+    def check_writable(self, wall_ms: int, *, needs_disk: bool = True) -> Submission | None:
         """Return the refusal that any post with attributes would get now."""
         if error := self.clock_error(wall_ms):
             return self._wrong_clock(error)
@@ -225,7 +226,7 @@ class Admission:
             is_alert: it is a check's alarm, failure or recovery, which custom validators do not judge.
             needs_disk: False if it is meant for `store_own` even while the disk fails.
         """
-        if refusal := self.write_error(wall_ms, needs_disk=needs_disk):
+        if refusal := self.check_writable(wall_ms, needs_disk=needs_disk):
             return refusal
         (made,) = self._make((posted,), (wall_ms,), wall_ms)
         if isinstance(made, Submission):
@@ -441,7 +442,7 @@ class Admission:
                 answers = self._add_from_node(offered, wall_ms, first_stays=False)
             for record, answer in zip(offered, answers, strict=True):
                 if not isinstance(answer, Inserted):
-                    self._not_relayed(record, answer, admitted)
+                    self._count_not_stored(record, answer, admitted)
                     continue
                 admitted.stored.append(record.key[8:])
                 if answer.loser is not None:
@@ -498,7 +499,8 @@ class Admission:
                 self.totals["ignored"] += 1
         return [r for r, verdict in zip(new, verdicts, strict=True) if verdict.outcome is Outcome.ACCEPT]
 
-    def _not_relayed(self, record: Record, answer: IdTaken | StoreFull, admitted: Admitted) -> None:
+    def _count_not_stored(self, record: Record, answer: IdTaken | StoreFull, admitted: Admitted) -> None:
+        """Account for a peer's valid record that the store has not taken."""
         if isinstance(answer, IdTaken) and answer.holder.key == record.key:  # it is twice in this frame
             self._known(record, admitted)
             return
@@ -516,6 +518,7 @@ class Admission:
         self.totals["duplicate"] += 1
 
     def _held(self, held: Record, offered: Record) -> Submission:
+        """Return the response to a post whose id is taken by `held`: a duplicate, or a refusal."""
         if held.raw == offered.raw and offered.label in ("", held.label):
             self.totals["duplicate"] += 1
             return Submission(PostResult.EXISTS, held)

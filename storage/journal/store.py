@@ -166,7 +166,7 @@ class JournalStore(MemoryStore):
         self._remove_ended(expired, wall_ms)
         self.loss.shrink_note(self.writer.durable_seq, self._grace.sure_ms)
         self.writer.save_loss()
-        if now_s >= self._clean_at_s and len(expired) < count_max and not self._has_expired(wall_ms):
+        if now_s >= self._clean_at_s and len(expired) < count_max and not self._any_expired(wall_ms):
             self._clean_at_s = now_s + CLEAN_EVERY_S
             self.writer.remove_expired(key_bound(self._grace.sure_ms - self._ttl_ms + 1))
         return expired
@@ -274,7 +274,7 @@ class JournalStore(MemoryStore):
 
     def _drop_damaged(self, stub: Stub) -> None:
         self._remove_unread(stub)
-        if self._is_over(stub, self._swept_ms):  # Its row may have been deleted for that reason.
+        if self._is_expired(stub, self._swept_ms):  # Its row may have been deleted for that reason.
             return
         self.damaged_total += 1
         self.loss.add(stub.digest, stub.ends_at(self._ttl_ms), stub.id_hash)

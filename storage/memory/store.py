@@ -31,8 +31,8 @@ from storage.sums import TIME_BYTES
 from validator import ExtendedRecord, Record
 from validator.special import may_be_alarm, may_use_reserve
 
-# The records that `may_use_reserve` may exceed the limits by 1/16. Those in the `AlarmRoom` take nothing from
-# this reserve.
+# Tombstones and the records that alerts depend on (`may_use_reserve`) may exceed the limits by 1/16. Those in
+# the `AlarmRoom` take nothing from this reserve.
 RESERVE_PARTS = 16
 
 # A slice that runs out of time has unpacked its remaining stubs in vain, so it gets no more than these.
@@ -128,7 +128,10 @@ class MemoryStore:
         part_of: Callable[[Record], str | None],
         first_stays: bool = False,
     ) -> list[Inserted | IdTaken | StoreFull]:
-        """Add records like `add_many`. One that does not fit may use `part_of(record)` of `alarm_room`."""
+        """Add records like `add_many`. An alarm that does not fit may use the extra capacity, `alarm_room`.
+
+        That has a quota for each kind of alarm. `part_of` names the quota, or returns None for other records.
+        """
         self._part_of = part_of
         try:
             return self.add_many(records, wall_ms, first_stays)
@@ -150,7 +153,7 @@ class MemoryStore:
 
     def get(self, id: str, wall_ms: int) -> Record | None:
         for entry in self._tables.by_id(id):
-            if not self._is_over(entry, wall_ms) and (record := self._load_one(entry)) and record.id == id:
+            if not self._is_expired(entry, wall_ms) and (record := self._load_one(entry)) and record.id == id:
                 return record
         return None
 
@@ -182,8 +185,8 @@ class MemoryStore:
             # If the clock was set back, a removed record may be in the store again. It has not expired then.
             if not self.has(record.digest):
                 expired.append(record)
-        while len(expired) < count_max and self._has_expired(wall_ms):
-            expired += self._drop_over(wall_ms, count_max - len(expired), bytes_max)
+        while len(expired) < count_max and self._any_expired(wall_ms):
+            expired += self._drop_expired(wall_ms, count_max - len(expired), bytes_max)
             if bytes_max is not None:
                 break
         return expired
@@ -258,7 +261,7 @@ class MemoryStore:
         found: list[tuple[int, Record]] = []
         if count_max < 1:
             return found
-        # To compare keys takes half as long as to call `_is_over` for each record (measured).
+        # To compare keys takes half as long as to call `_is_expired` for each record (measured).
         oldest = self._living_from(wall_ms)
         tables = self._tables
         # Most readers lack only the newest record.
@@ -281,7 +284,10 @@ class MemoryStore:
             seq = seqs[len(records) - 1]
 
     def sum_young(self, lower_ms: int, upper_ms: int) -> tuple[int, int]:
-        """Return how many records are young (`young.py`), and the sum of their digests. No row is read."""
+        """Return how many records are young, and the sum of their digests. No row is read.
+
+        A young record has its own, shorter TTL: its sort key lies in the window, and its time stamp after it.
+        """
         return self._tables.sum_young(lower_ms, upper_ms, SEARCHED_RECORDS_MAX)
 
     def window(self, lower: bytes, upper: bytes) -> IndexWindow:
@@ -351,14 +357,14 @@ class MemoryStore:
 
     # --- expiry -----------------------------------------------------------------------------------------
 
-    def _is_over(self, entry: Entry, wall_ms: int) -> bool:
+    def _is_expired(self, entry: Entry, wall_ms: int) -> bool:
         return entry.ends_at(self._ttl_ms) <= wall_ms
 
-    def _has_expired(self, wall_ms: int) -> bool:
+    def _any_expired(self, wall_ms: int) -> bool:
         first = self._tables.keys.first()
         return first is not None and first < self._living_from(wall_ms)
 
-    def _drop_over(self, wall_ms: int, count_max: int, bytes_max: int | None = None) -> list[Record]:
+    def _drop_expired(self, wall_ms: int, count_max: int, bytes_max: int | None = None) -> list[Record]:
         keys = self._tables.keys.after(b"", count_max)
         over = self._tables.by_keys(keys[: bisect_left(keys, self._living_from(wall_ms))])
         return self._drop(self._within(over, bytes_max), bytes_max is not None)
@@ -388,7 +394,7 @@ class MemoryStore:
         loser = self.get(record.id, wall_ms)
         if loser is None:
             for entry in self._tables.by_id(record.id):
-                if self._is_over(entry, wall_ms):
+                if self._is_expired(entry, wall_ms):
                     self._dropped += self._drop([entry], False)
         if loser is not None and (first_stays or _stays(loser, record)):
             return IdTaken(loser)
@@ -421,11 +427,11 @@ class MemoryStore:
                 full = StoreFull("bytes", bytes_max)
             else:
                 return
-            if not self._has_expired(wall_ms):
+            if not self._any_expired(wall_ms):
                 if self._part_of is not None and self.alarm_room.take(record, self._part_of(record)):
                     return
                 raise full
-            self._dropped += self._drop_over(wall_ms, 1)
+            self._dropped += self._drop_expired(wall_ms, 1)
 
     def _limits_for(self, record: Record) -> tuple[int, int]:
         """Return how many records and bytes the store may hold with this record."""

@@ -374,7 +374,7 @@ class Planner:
     def cancel_refusal(self, name: str) -> Submission | None:
         """Return the refusal that `cancel` would meet after `end_check`, unless the store is full."""
         wall_ms = self._wall_ms()
-        refusal = self._admission.write_error(wall_ms)
+        refusal = self._admission.check_writable(wall_ms)
         if refusal is not None:
             return refusal
         status = self._checks.status(name, wall_ms)
@@ -408,7 +408,7 @@ class Planner:
         if plan_errors.of_name(name):
             return None
         wall_ms = self._wall_ms()
-        refusal = self._admission.write_error(wall_ms)
+        refusal = self._admission.check_writable(wall_ms)
         if refusal is not None:
             return refusal
         previous = self._index.get(name)
