@@ -121,8 +121,8 @@ def _serve(
     jobs = Encoder(
         client, input_bucket, output_bucket, now_ms, tell, retracts=retracts, input_doubt=input_doubt
     )
-    if jobs.room.advice:
-        tell(jobs.room.advice)
+    if jobs.budget.advice:
+        tell(jobs.budget.advice)
     QueueWorker(parameters, jobs, tell).serve()
 
 

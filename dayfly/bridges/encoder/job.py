@@ -19,10 +19,10 @@ from urllib.parse import quote
 
 from cluster.pacing import LogLimit, backoff_s
 from dayfly.bridges.encoder import messages
+from dayfly.bridges.encoder.disk_budget import DiskBudget, Share
 from dayfly.bridges.encoder.intake import Intake, NoRoom, newest_file
 from dayfly.bridges.encoder.messages import DeadLetter, Outcome
 from dayfly.bridges.encoder.output import Output
-from dayfly.bridges.encoder.room import Room, Share
 from node.client import Client, DayflyError, NodeRefused
 from node.delivery.failure import Failure
 from node.schema.media import VideoView, video_path
@@ -90,9 +90,9 @@ class Encoder:
         self.report = report
         self.input_doubt = input_doubt
         self.pauses: dict[str, _Pause] = {}
-        self.room = Room(client, report, retracts=retracts)
+        self.budget = DiskBudget(client, report, retracts=retracts)
         if input_bucket is not None and output_bucket is not None and not retracts:
-            self.room.advice = (
+            self.budget.advice = (
                 "finished videos keep their room until they expire; --retract-finished frees it"
             )
         self._copies: set[str] = set()
@@ -109,15 +109,15 @@ class Encoder:
         except DeadLetter as dead:
             answer(messages.failed(body, "a message", str(dead)))
             return
-        with self.room.share(path, returned) as share:
+        with self.budget.share(path, returned) as share:
             outcome = _Job(self, body, share).run()
             if outcome is not None and answer(outcome) and not outcome.is_dead:
-                self.room.release(share)
+                self.budget.release(share)
 
     def note_renewed(self, body: bytes) -> None:
         """Take note that a message has gone to the queue's end."""
         with suppress(DeadLetter):
-            self.room.note_renewed(messages.file_path_in(body))
+            self.budget.note_renewed(messages.file_path_in(body))
 
     @contextmanager
     def copying(self, name: str) -> Generator[None]:
@@ -165,7 +165,7 @@ class _Job:
 
     def _advance(self) -> Outcome | None:
         """Return the outcome, or None if the job goes on."""
-        room, intake = self._encoder.room, self._encoder.intake
+        budget, intake = self._encoder.budget, self._encoder.intake
         try:
             if self._step is _Step.FOLLOW and intake is not None:
                 file = newest_file(self._client, self._share.file_id, exact=True)
@@ -177,8 +177,8 @@ class _Job:
             return self._follow()
         except NoRoom as error:
             if intake is not None:
-                room.retract_renewed(intake)
-            raise Failure(f"{error}; {room.advice}" if room.advice else str(error)) from None
+                budget.retract_renewed(intake)
+            raise Failure(f"{error}; {budget.advice}" if budget.advice else str(error)) from None
 
     def _submit(self) -> None:
         share, intake = self._share, self._encoder.intake
@@ -224,9 +224,9 @@ class _Job:
             if file is not None and not file.chunks_lost:
                 self._share.unencoded = stored.size
                 return file.id
-            encoder.room.admit(intake, self._share, stored.size)
+            encoder.budget.admit(intake, self._share, stored.size)
             if self._share.returned.is_set():
-                # The other messages have returned too, so the check has kept no room for their qualities.
+                # The other messages have returned too, so the check has kept no space for their qualities.
                 raise _Busy
             encoder.report(f"{self._path}: sending {stored.size:,} bytes to the cluster")
             return intake.send(stored).id

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from dayfly.bridges.encoder import job, room
+from dayfly.bridges.encoder import disk_budget, job
 from dayfly.bridges.encoder.job import Encoder
 from node.client import Client
 from node.delivery.buckets import StoredObject
@@ -198,7 +198,7 @@ def test_a_token_that_may_not_retract_is_named(encodes, tmp_path):
 @pytest.mark.heavy
 @needs_ffmpeg
 def test_the_file_of_a_renewed_message_stays_until_another_needs_its_room(encodes, monkeypatch):
-    monkeypatch.setattr(room, "_COMES_BACK_S", 0)
+    monkeypatch.setattr(disk_budget, "_COMES_BACK_S", 0)
     raw, out = Folder("a.mp4", "b.mp4"), Folder()
     out.is_down = True
     with lone_node(*encodes, ROOM_FOR_ONE) as node, command(node, raw, out, retracts=True) as running:
@@ -214,7 +214,7 @@ def test_the_file_of_a_renewed_message_stays_until_another_needs_its_room(encode
 
 @needs_ffmpeg
 def test_a_renewed_message_whose_object_is_refused_holds_up_no_retraction(encodes, monkeypatch):
-    monkeypatch.setattr(room, "_COMES_BACK_S", 0)
+    monkeypatch.setattr(disk_budget, "_COMES_BACK_S", 0)
     raw = Folder("a.mp4", "b.mp4")
     find = raw.find
 

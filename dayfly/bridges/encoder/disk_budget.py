@@ -1,11 +1,11 @@
-"""Share the cluster's room for files between the messages of one command.
+"""Share the cluster's disk space for files between the messages of one command.
 
-- A video is sent only if the qualities of those before it would still fit. If originals took all the room,
+- A video is sent only if the qualities of those before it would still fit. If originals took all the space,
   none of them could finish.
 - With `--retract-finished`, a file is retracted after its message is acknowledged. Before that, each refusal
   by the broker would cost an encoding.
-- A renewed message is at the queue's end, behind messages that may need the room of its file. With
-  `--retract-finished`, that file is retracted when a message waits for room. Until then its encoding goes on.
+- A renewed message is at the queue's end, behind messages that may need the space of its file. With
+  `--retract-finished`, that file is retracted when a message waits for space. Until then it is still encoded.
 - A file stays while a message in hand follows it. Messages in the hands of other commands are unknown here.
   If such a message loses its file, it sends the object again.
 """
@@ -32,15 +32,15 @@ _COMES_BACK_S: Final = 3.0
 
 @dataclass(eq=False)
 class Share:
-    """The part of the room that one message uses.
+    """The part of the disk budget that one message uses.
 
     Attributes:
         path: the message's `file_path`.
         returned: set when the message has gone back to the broker. Its thread may run a little longer.
         file_id: the file of the cluster that the message follows; empty if there is none yet.
-        unencoded: the size of that file while its qualities need room, or None if the message waits without
+        unencoded: the size of that file while its qualities need space, or None if the message waits without
             a file. It is 0 before the message has looked for its file, and once the qualities are stored.
-            It is also 0 if they did not fit: they may never fit, and room for them would hold up all others.
+            It is also 0 if they did not fit: they may never fit, and space for them would hold up all others.
     """
 
     path: str
@@ -49,11 +49,13 @@ class Share:
     unencoded: int | None = 0
 
 
-class Room:
-    """Threads may share it. Its methods raise the errors of `Intake`.
+class DiskBudget:
+    """Admits videos while the cluster has disk space for them, and retracts those that are finished.
+
+    Threads may share it. Its methods raise the errors of `Intake`.
 
     Attributes:
-        advice: says why finished videos keep their room, if the user can change that. Otherwise it is empty.
+        advice: says why finished videos keep their space, if the user can change that. Otherwise it is empty.
     """
 
     def __init__(self, client: Client, report: Callable[[str], None], *, retracts: bool) -> None:
