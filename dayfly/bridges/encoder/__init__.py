@@ -1,6 +1,7 @@
 """`dayfly encoder`: take jobs from RabbitMQ, have the cluster encode them, and answer in a queue.
 
     broker        the queues; gives each message a thread, and publishes its outcome
+    pace          decides when to take another message, and when to renew one
     job           the steps from a message to its outcome
     intake        copies an object from the input bucket to the cluster
     disk_budget   decides when the cluster has disk space for a video, and retracts finished ones

@@ -4,6 +4,11 @@ Only the thread of `serve` uses the connection, so heartbeats go on while the me
 message is acknowledged after the broker has confirmed its result. When the connection or the consumer's
 channel ends, all messages in hand return to the queue and begin again.
 
+A consumer's prefetch count cannot change, and without a consumer the broker may delete the queue. So one
+consumer stays, with a prefetch count of 1, and further messages are pulled with `basic.get` as `pace` allows.
+That happens only while the consumer has a message, so a spare command respects a single active consumer. If a
+queue refuses `basic.get`, as a quorum queue with a single active consumer does, the consumer takes them all.
+
 A quorum queue drops a message that has returned too often. Two rules keep waiting from causing that:
 
 - The command never ends the consumer's channel in order to wait. It publishes and declares on other channels,
@@ -24,25 +29,28 @@ from typing import Final, NoReturn
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
-from pika.exceptions import AMQPError, ChannelClosedByBroker, NackError, UnroutableError
+from pika.exceptions import (
+    AMQPError,
+    ChannelClosedByBroker,
+   
+    NackError,
+    UnroutableError,
+)
 
 from cluster.pacing import LogLimit, backoff_s
 from dayfly.bridges.encoder.job import Encoder
 from dayfly.bridges.encoder.messages import Outcome
-
-# The broker keeps further messages, for later or for another command.
-IN_HAND_MAX: Final = 16
-
-# A message is renewed after this many returns. From RabbitMQ 4.0 on, a quorum queue allows 20 by default.
-RETURNS_MAX: Final = 10
+from dayfly.bridges.encoder.pace import IN_HAND_MAX, Message, needs_renewal, wants_more
 
 # A broker that is short of memory or disk space blocks publishers. After this long, the log says so.
 _BLOCKED_S: Final = 60
 
 _PAUSES_S: Final = (0.5, 15.0)
 _TICK_S: Final = 0.1
+_EMPTY_PAUSE_S: Final = 0.5
 _SAVED: Final = pika.BasicProperties(content_type="application/json", delivery_mode=2)
 _ACCESS_REFUSED: Final = 403
+_RESOURCE_LOCKED: Final = 405
 
 # After these, the connection and its other channels go on.
 _REFUSALS: Final = (NackError, UnroutableError, ChannelClosedByBroker)
@@ -80,6 +88,8 @@ class QueueWorker:
         self._report = report
         self._log_limit = LogLimit()
         self._has_warned_of_limit = False
+        self._can_pull = True
+        self._last_returned: list[Message] = []
 
     def serve(self) -> NoReturn:
         """Connect, and connect again after each failure."""
@@ -92,7 +102,7 @@ class QueueWorker:
                     self._report(f"taking jobs from the queue videos at {self._address}; Ctrl-C stops")
                     self._log_limit = LogLimit()
                     self._consume(connection.channel())
-                reason = "the queue videos was deleted"
+                reason = "it has cancelled the consumer: consumer_timeout is over, or the queue is deleted"
             except (AMQPError, AMQPConnectorException, OSError) as error:
                 reason = _explained(error)
             self._say_why(reason)
@@ -100,32 +110,61 @@ class QueueWorker:
             time.sleep(backoff_s(failures, *_PAUSES_S))
 
     def _consume(self, channel: BlockingChannel) -> None:
-        """Return if the broker cancels the consumer."""
+        """Work on messages until the broker cancels the consumer."""
         returned = threading.Event()
         answers = SimpleQueue[_Answer]()
-        channel.basic_qos(prefetch_count=IN_HAND_MAX)
+        in_hand: dict[int, Message] = {}  # by delivery tag
+        pushed_tag: int | None = None
+        pull_at_s = 0.0
+
+        def take(tag: int | None, properties: pika.BasicProperties, body: bytes) -> None:
+            assert tag is not None
+            message = Message(body, returns=_returns(properties))
+            if not self._renew(channel, tag, properties, message):
+                in_hand[tag] = message
+                work_args = message, returned, partial(_hand_in, answers, returned, tag, body)
+                threading.Thread(target=self._encoder.work, args=work_args, daemon=True).start()
+
+        channel.basic_qos(prefetch_count=1 if self._can_pull else IN_HAND_MAX)
         try:
-            for delivery, properties, body in channel.consume("videos", inactivity_timeout=_TICK_S):
-                if delivery is not None and properties is not None and body is not None:
-                    tag = delivery.delivery_tag
-                    assert tag is not None
-                    if not self._renew(channel, tag, properties, body):
-                        work_args = body, returned, partial(_hand_in, answers, returned, tag, body)
-                        threading.Thread(target=self._encoder.work, args=work_args, daemon=True).start()
+            for pushed, properties, body in channel.consume("videos", inactivity_timeout=_TICK_S):
+                if pushed is not None and properties is not None and body is not None:
+                    if "x-stream-offset" in (properties.headers or {}):
+                        self._can_pull = False  # A stream would end the connection, and redeliver nothing.
+                    pushed_tag = pushed.delivery_tag
+                    take(pushed_tag, properties, body)
+                may_pull = self._can_pull and pushed_tag in in_hand and time.monotonic() >= pull_at_s
+                while may_pull and wants_more(in_hand.values()):
+                    pulled, properties, body = channel.basic_get("videos")
+                    if pulled is None or properties is None or body is None:
+                        pull_at_s = time.monotonic() + _EMPTY_PAUSE_S
+                        break
+                    take(pulled.delivery_tag, properties, body)
                 for _ in range(answers.qsize()):
                     waiting = answers.get()
-                    if time.monotonic() < waiting.due_s or not self._answer(channel, waiting):
+                    if time.monotonic() >= waiting.due_s and self._answer(channel, waiting):
+                        del in_hand[waiting.tag]
+                    else:
                         answers.put(waiting)
+        except ChannelClosedByBroker as refusal:
+            if refusal.reply_code == _RESOURCE_LOCKED and pushed_tag is not None:
+                self._can_pull = False
+                self._report(
+                    f"the queue videos refuses basic.get, so the command takes {IN_HAND_MAX} messages at "
+                    "once; keep the broker's consumer_timeout above the time of two encodings"
+                )
+            raise
         finally:
+            self._last_returned = list(in_hand.values())
             returned.set()
 
     def _renew(
-        self, channel: BlockingChannel, tag: int, properties: pika.BasicProperties, body: bytes
+        self, channel: BlockingChannel, tag: int, properties: pika.BasicProperties, message: Message
     ) -> bool:
         """Replace a message by a copy if it has often returned. Return whether that was done."""
-        returns = (properties.headers or {}).get("x-delivery-count")
-        if not isinstance(returns, int) or returns < RETURNS_MAX:
+        if not needs_renewal(message, self._last_returned):
             return False
+        body, returns = message.body, message.returns
         # Other properties could harm the copy: the broker checks `user_id`, and routes by the header `CC`.
         kept = pika.BasicProperties(
             content_type=properties.content_type,
@@ -144,7 +183,7 @@ class QueueWorker:
                 )
             return False
         channel.basic_ack(tag)
-        self._encoder.note_renewed(body)
+        self._encoder.note_renewed(body, returns)
         return True
 
     def _answer(self, channel: BlockingChannel, answer: _Answer) -> bool:
@@ -192,6 +231,12 @@ class QueueWorker:
     def _say_why(self, reason: str) -> None:
         if self._log_limit.allows(time.monotonic(), reason):
             self._report(f"messages wait for the broker at {self._address}: {reason}")
+
+
+def _returns(properties: pika.BasicProperties) -> int:
+    """Return how often a message has gone back to its queue. Only a quorum queue counts that."""
+    count = (properties.headers or {}).get("x-delivery-count")
+    return count if isinstance(count, int) else 0
 
 
 def _hand_in(

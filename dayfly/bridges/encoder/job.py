@@ -23,9 +23,10 @@ from dayfly.bridges.encoder.disk_budget import DiskBudget, Share
 from dayfly.bridges.encoder.intake import Intake, NoRoom, newest_file
 from dayfly.bridges.encoder.messages import DeadLetter, Outcome
 from dayfly.bridges.encoder.output import Output
+from dayfly.bridges.encoder.pace import Message, Wait
 from node.client import Client, DayflyError, NodeRefused
 from node.delivery.failure import Failure
-from node.schema.media import VideoView, video_path
+from node.schema.media import JobsView, VideoView, video_path
 
 if TYPE_CHECKING:
     from node.delivery.buckets import Bucket
@@ -40,6 +41,12 @@ NO_ROOM_PAUSE_S_MAX: Final = 4 * 3600.0
 
 _PAUSES_S: Final = (1.0, 15.0)
 _POLL_S: Final = 5
+
+# A long poll misses a change just before it. While that would keep the next message back, polls are short.
+_TURN_POLL_S: Final = 1
+
+# The time that an idle cluster gets to take a job. After that, the job must lack more than a free encoder.
+_CLAIM_S: Final = 5.0
 
 # With these codes of `POST /v1/jobs`, the file is at fault.
 _BAD_FILE: Final = ("not-media", "too-long")
@@ -98,26 +105,33 @@ class Encoder:
         self._copies: set[str] = set()
         self._lock = threading.Lock()
 
-    def work(self, body: bytes, returned: threading.Event, answer: Callable[[Outcome], bool]) -> None:
+    def work(self, message: Message, returned: threading.Event, answer: Callable[[Outcome], bool]) -> None:
         """Give `answer` the outcome of a message, unless it has `returned` to the broker before that.
 
         A copy that is under way then still ends, so that it can outlast any number of deliveries. `answer`
         returns whether the message was acknowledged.
         """
         try:
-            path = messages.file_path_in(body)
+            path = messages.file_path_in(message.body)
         except DeadLetter as dead:
-            answer(messages.failed(body, "a message", str(dead)))
+            message.waits_for = Wait.OTHER
+            answer(messages.failed(message.body, "a message", str(dead)))
             return
         with self.budget.share(path, returned) as share:
-            outcome = _Job(self, body, share).run()
+            outcome = _Job(self, message, share).run()
             if outcome is not None and answer(outcome) and not outcome.is_dead:
                 self.budget.release(share)
 
-    def note_renewed(self, body: bytes) -> None:
-        """Take note that a message has gone to the queue's end."""
+    def note_renewed(self, body: bytes, returns: int) -> None:
+        """Take note that a message has gone to the queue's end, and log it."""
+        path = "a message"
         with suppress(DeadLetter):
-            self.budget.note_renewed(messages.file_path_in(body))
+            path = messages.file_path_in(body)
+            self.budget.note_renewed(path)
+        self.report(
+            f"{path[:256]} has returned {returns} times, and goes to the queue's end; if videos take this "
+            "long, raise the broker's consumer_timeout, or they may be encoded without a result"
+        )
 
     @contextmanager
     def copying(self, name: str) -> Generator[None]:
@@ -133,13 +147,14 @@ class Encoder:
 
 
 class _Job:
-    def __init__(self, encoder: Encoder, body: bytes, share: Share) -> None:
+    def __init__(self, encoder: Encoder, message: Message, share: Share) -> None:
         self._encoder = encoder
         self._client = encoder.client
-        self._body = body
+        self._message = message
         self._share = share
         self._path = share.path
         self._step = _Step.SUBMIT
+        self._claim_due_s = 0.0
         self._log_limit = LogLimit()
 
     def run(self) -> Outcome | None:
@@ -152,11 +167,14 @@ class _Job:
                     return outcome
                 failures = 0
             except DeadLetter as dead:
-                return messages.failed(self._body, self._path[:256], str(dead))
+                self._message.waits_for = Wait.OTHER
+                return messages.failed(self._message.body, self._path[:256], str(dead))
             except _Busy:
                 returned.wait(0.2)
             except Exception as error:  # Even after a bug, the message must not be left without a thread.
                 self._say_why(str(error) if isinstance(error, DayflyError | Failure) else repr(error))
+                lacks_space = isinstance(error, NoRoom) and not self._share.file_id
+                self._message.waits_for = Wait.SPACE if lacks_space else Wait.OTHER
                 if not self._share.file_id:
                     self._share.unencoded = None
                 failures += 1
@@ -174,11 +192,13 @@ class _Job:
             if self._step is _Step.SUBMIT:
                 self._submit()
                 self._step = _Step.FOLLOW
-            return self._follow()
+                self._claim_due_s = time.monotonic() + _CLAIM_S
+                return self._follow(wait_s=0)
+            return self._follow(_TURN_POLL_S if self._message.waits_for is Wait.TURN else _POLL_S)
         except NoRoom as error:
             if intake is not None:
                 budget.retract_renewed(intake)
-            raise Failure(f"{error}; {budget.advice}" if budget.advice else str(error)) from None
+            raise NoRoom(f"{error}; {budget.advice}" if budget.advice else str(error)) from None
 
     def _submit(self) -> None:
         share, intake = self._share, self._encoder.intake
@@ -188,8 +208,9 @@ class _Job:
         if share.file_id not in self._encoder.pauses:
             share.file_id = self._post(share.file_id)
 
-    def _follow(self) -> Outcome | None:
-        video = self._wait_for_video()
+    def _follow(self, wait_s: int) -> Outcome | None:
+        video = self._wait_for_video(wait_s)
+        self._message.waits_for = self._cause_of_wait(video)
         if video.state == "ready":
             self._share.unencoded = 0
             self._encoder.pauses.pop(video.id, None)
@@ -207,6 +228,23 @@ class _Job:
         if video.state == "waiting" and video.detail:
             self._say_why(video.detail)
         return None
+
+    def _cause_of_wait(self, video: VideoView) -> Wait:
+        """Return what the job waits for. It is its turn only if a free encoder would take it."""
+        if video.state == "encoding":
+            return Wait.ENCODING
+        has_failed = any(each.code != "stopped" for each in video.tries)
+        if video.state != "waiting" or has_failed:
+            return Wait.OTHER
+        file = newest_file(self._client, video.id, exact=True)
+        if file is None or file.chunks_lost:
+            return Wait.OTHER
+        if time.monotonic() >= self._claim_due_s:
+            with self._client.ask("GET", "/v1/jobs?state=encoding&limit=1") as response:
+                if not response.decode(JobsView).jobs:
+                    return Wait.OTHER
+            self._claim_due_s = time.monotonic() + _CLAIM_S
+        return Wait.TURN
 
     def _newest_id(self) -> str:
         """Return the id that `file_path` means. A node up to 0.7.0 would take the first version of a name."""
@@ -228,6 +266,7 @@ class _Job:
             if self._share.returned.is_set():
                 # The other messages have returned too, so the check has kept no space for their qualities.
                 raise _Busy
+            self._message.waits_for = Wait.TURN
             encoder.report(f"{self._path}: sending {stored.size:,} bytes to the cluster")
             return intake.send(stored).id
 
@@ -253,8 +292,8 @@ class _Job:
             raise Failure("the token may not read this video; use one with --read, --post and --encode")
         return id
 
-    def _wait_for_video(self) -> VideoView:
-        path = f"{video_path(self._share.file_id)}?exact=1&wait={_POLL_S}s"
+    def _wait_for_video(self, wait_s: int) -> VideoView:
+        path = f"{video_path(self._share.file_id)}?exact=1&wait={wait_s}s"
         try:
             with self._client.ask("GET", path) as response:
                 return response.decode(VideoView)
@@ -288,7 +327,7 @@ class _Job:
                 output = Output(self._client, bucket, video)
                 output.copy()
             output_path, folder = bucket.name, output.folder
-        return messages.completed(self._body, video, output_path, folder, self._encoder.wall_ms())
+        return messages.completed(self._message.body, video, output_path, folder, self._encoder.wall_ms())
 
     def _say_why(self, reason: str) -> None:
         if self._log_limit.allows(time.monotonic(), reason):

@@ -4,12 +4,13 @@ import json
 import re
 import subprocess
 import sys
+from contextlib import ExitStack
 from urllib.parse import quote
 
 import pika
 import pytest
 
-from dayfly.bridges.encoder.broker import RETURNS_MAX
+from dayfly.bridges.encoder.pace import RETURNS_MAX
 from tests.api.nodes import lone_node
 from tests.clips import Kind, clip, make, needs_ffmpeg, numbered
 from tests.dayfly.commands import COMMAND
@@ -122,6 +123,51 @@ def test_a_full_result_queue_costs_no_delivery_and_repeats_no_dead_letter(broker
         assert (broker.count("videos-failed"), command.log.read_text().count(TAKING)) == (3, 1)
 
 
+QUORUM = {"x-queue-type": "quorum"}
+SINGLE = {"x-single-active-consumer": True}
+
+
+@pytest.mark.parametrize(
+    ("queue", "commands", "left"),
+    [
+        ({"auto_delete": True}, 1, 3),
+        ({"arguments": QUORUM}, 1, 3),
+        ({"arguments": SINGLE}, 2, 3),
+        ({"arguments": QUORUM | SINGLE}, 1, 0),
+    ],
+)
+def test_a_backlog_stays_in_the_queue_while_two_messages_wait(broker, tmp_path, queue, commands, left):
+    with broker.channel() as channel:
+        channel.queue_declare("videos", durable=True, **queue)
+    gate, sound = Gate(tmp_path), make("sound.mp4", Kind("-vn", seconds=1))
+    gate.hold.touch()
+    with lone_node(*gate.options) as node, ExitStack() as stack:
+        put(node, "0.mp4", numbered(sound, 0))
+        gate.wait_running(1)
+        for number in range(1, 6):
+            put(node, f"{number}.mp4?encode=no", numbered(sound, number))
+        for _ in range(commands):
+            stack.enter_context(encoder(broker, node)).wait_for(TAKING)
+        broker.send(*(message(f"{number}.mp4") for number in range(6)))
+        wait_until(lambda: len(node.get("/v1/jobs?state=cancelled")["jobs"]) <= left, "the jobs are posted")
+        assert broker.count("videos") == left
+        gate.hold.unlink()
+        assert len({result["video"]["file_path"] for result in broker.results(6)}) == 6
+
+
+def test_fifteen_messages_that_wait_for_room_hold_up_no_other(broker, moto, tmp_path):  # noqa: F811
+    for number in range(16):
+        ask(moto, "PUT", f"/bucket/{number}.mp4", bytes(600_000 if number < 15 else 1000))
+    with (
+        lone_node(*sleeper(tmp_path, 0), "--files-max=1MiB") as node,
+        encoder(broker, node, f"--input-bucket=s3://bucket?endpoint={moto.url}") as command,
+    ):
+        put(node, "ballast", bytes(MIB // 2))
+        command.wait_for(TAKING)
+        broker.send(*(message(f"{number}.mp4") for number in range(16)))
+        assert broker.results()[0]["video"]["file_path"] == "15.mp4"
+
+
 def send_and_return(broker, body, returns, properties=None):
     """Put a message into the empty queue, and let consumers lose it."""
     with broker.channel() as channel:
@@ -141,6 +187,7 @@ def test_a_message_that_has_often_returned_is_renewed(broker, moto):  # noqa: F8
     empty = f"--input-bucket=s3://bucket?endpoint={moto.url}"
     with lone_node("--encoders=0") as node, encoder(broker, node, empty) as command:
         command.wait_for("a.mp4 waits: s3://bucket: there is no object at all")
+        command.wait_for("raise the broker's consumer_timeout")
     with broker.channel() as channel:
         _, properties, copy = next(channel.consume("videos", inactivity_timeout=60))
     assert (copy, properties.user_id, properties.headers["x-delivery-count"]) == (body, None, 1)

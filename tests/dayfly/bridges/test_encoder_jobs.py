@@ -11,6 +11,7 @@ import pytest
 
 from dayfly.bridges.encoder import disk_budget, job
 from dayfly.bridges.encoder.job import Encoder
+from dayfly.bridges.encoder.pace import Message, Wait
 from node.client import Client
 from node.delivery.buckets import StoredObject
 from node.delivery.failure import Failure
@@ -58,6 +59,7 @@ class Delivery(NamedTuple):
     confirmed: threading.Event
     outcomes: list
     work: object
+    message: Message
 
     def outcome(self):
         """Wait until the message's thread has ended."""
@@ -86,8 +88,9 @@ class Command:
             outcomes.append(outcome)
             return confirmed.wait() and not returned.is_set()
 
-        work = self._pool.submit(self.encoder.work, body(path), returned, answer)
-        self.deliveries.append(Delivery(returned, confirmed, outcomes, work))
+        message = Message(body(path))
+        work = self._pool.submit(self.encoder.work, message, returned, answer)
+        self.deliveries.append(Delivery(returned, confirmed, outcomes, work, message))
         return self.deliveries[-1]
 
     def wait_for(self, *texts):
@@ -205,7 +208,7 @@ def test_the_file_of_a_renewed_message_stays_until_another_needs_its_room(encode
         first = running.deliver("a.mp4")
         running.wait_for("the bucket is down")
         first.give_back()
-        running.encoder.note_renewed(body("a.mp4"))
+        running.encoder.note_renewed(body("a.mp4"), 10)
         assert names(node) == ["a.mp4"]
         out.is_down = False
         assert not running.deliver("b.mp4").outcome().is_dead
@@ -229,7 +232,7 @@ def test_a_renewed_message_whose_object_is_refused_holds_up_no_retraction(encode
         wait_until(lambda: first.outcomes, "it has an outcome")
         first.give_back()
         for path in ("locked.mp4", "a.mp4"):
-            running.encoder.note_renewed(body(path))
+            running.encoder.note_renewed(body(path), 10)
         assert not running.deliver("b.mp4").outcome().is_dead
         assert names(node) == []
 
@@ -254,12 +257,36 @@ def test_the_pause_for_qualities_that_do_not_fit_doubles_and_outlasts_a_delivery
             now_s = ends_s()
 
 
+def test_a_message_that_waits_for_space_or_in_an_idle_cluster_does_not_wait_for_its_turn(monkeypatch):
+    monkeypatch.setattr(job, "_CLAIM_S", 0)
+    with lone_node("--encoders=0", ROOM_FOR_ONE) as node, command(node, Folder("a.mp4", "b.mp4")) as running:
+        first = running.deliver("a.mp4").message
+        wait_until(lambda: first.waits_for is Wait.OTHER, "no node takes the job")
+        second = running.deliver("b.mp4").message
+        wait_until(lambda: second.waits_for is Wait.SPACE, "the second video does not fit")
+
+
+def test_a_message_whose_bytes_are_lost_does_not_wait_for_its_turn(tmp_path, monkeypatch):
+    monkeypatch.setattr(job, "_CLAIM_S", 3600)
+    with lone_node("--encoders=0", f"--data-dir={tmp_path}") as node, command(node, None) as running:
+        put(node, "a.mp4", noise(SIZE))
+        node.kill()
+        shutil.rmtree(tmp_path / "files")
+        node.start().wait_ready()
+        put(node, "b.mp4", bytes(SIZE))
+        lost, whole = (running.deliver(path).message for path in ("a.mp4", "b.mp4"))
+        running.wait_for("a.mp4 waits")
+        running.wait_for("b.mp4 waits")
+        assert whole.waits_for is Wait.TURN
+        wait_until(lambda: lost.waits_for is Wait.OTHER, "it holds up no other")
+
+
 def test_a_message_that_has_returned_begins_no_copy():
     raw, returned = Folder("a.mp4"), threading.Event()
     stored = raw.find("a.mp4")
     raw.find = lambda key: returned.set() or stored
     with lone_node("--encoders=0") as node, command(node, raw) as running:
-        running.encoder.work(body("a.mp4"), returned, pytest.fail)
+        running.encoder.work(Message(body("a.mp4")), returned, pytest.fail)
     assert raw.reads == 0
 
 
