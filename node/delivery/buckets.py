@@ -16,6 +16,7 @@ from obstore.exceptions import BaseError, GenericError, InvalidPathError
 from obstore.store import GCSStore, S3Store
 
 from node.delivery.failure import Failure
+from node.settings.targets import BUCKET_PART_S
 from validator.manifest import FILE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -24,8 +25,12 @@ if TYPE_CHECKING:
 PART_BYTES = 8 * 1024 * 1024
 _PARTS_MAX = 9_000  # S3 allows 10,000
 
-# obstore does not tell how much of a part has left. Two parts at once need 140 kB/s.
-_PART_S = 120
+# A request outlasts an outage of 6 s. obstore does not repeat one that was refused for its credentials.
+_RETRIES = {
+    "max_retries": 6,
+    "backoff": {"init_backoff": timedelta(seconds=1), "max_backoff": timedelta(seconds=3), "base": 2},
+    "retry_timeout": timedelta(seconds=BUCKET_PART_S - 1),
+}
 
 _BLOCK_BYTES = 256 * 1024
 
@@ -109,14 +114,14 @@ def _described(key: str, meta: "ObjectMeta") -> StoredObject:
 @cache
 def _store(url: SplitResult, is_endless: bool = False) -> S3Store | GCSStore:
     """With `is_endless`, a request times out only if the server is silent."""
-    timeouts = {"timeout": timedelta(seconds=_PART_S)}
+    timeouts = {"timeout": timedelta(seconds=BUCKET_PART_S)}
     if is_endless:
-        timeouts = {"timeout": timedelta(days=7), "read_timeout": timedelta(seconds=_PART_S)}
+        timeouts = {"timeout": timedelta(days=7), "read_timeout": timedelta(seconds=BUCKET_PART_S)}
     options: dict[str, Any] = dict(parse_qsl(url.query))
     options["client_options"] = timeouts
     if options.get("endpoint", "").startswith("http:"):
         options["client_options"]["allow_http"] = True
-    options["retry_config"] = {"max_retries": 3, "retry_timeout": timedelta(seconds=_PART_S - 1)}
+    options["retry_config"] = _RETRIES
     options["prefix"] = unquote(url.path).strip("/") or None
     if url.scheme == "s3":
         return S3Store(url.netloc, **options)

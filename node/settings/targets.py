@@ -14,6 +14,10 @@ TARGETS_MAX = 16
 # The allowed query parameters, by scheme.
 BUCKET_OPTIONS = {"s3": ("endpoint", "region"), "gs": ("endpoint",)}
 
+# The time limit of a request to a bucket, which carries up to one part. obstore does not tell how much of it
+# has left. Two parts at once need 140 kB/s.
+BUCKET_PART_S = 120
+
 _SCHEMES = ("http", "https", "tus+http", "tus+https", *BUCKET_OPTIONS)
 _EXAMPLES = "http://HOST/upload, tus+https://HOST/files/, s3://BUCKET/FOLDER or gs://BUCKET/FOLDER"
 

@@ -100,7 +100,7 @@ class Transfer:
         self._queues = queues
         self._files = files
         self._spawn = spawn
-        self._id = id
+        self.id = id
         self._about = about
         self._running: set[_Queue] = set()
         self._results: dict[_Queue, TargetView] = {}
@@ -115,7 +115,7 @@ class Transfer:
                 self._running.add(queue)
                 self._again.discard(queue)
                 queue.streams += 1
-                self._spawn(partial(self._stream, queue, self.tee.join()))
+                self._spawn(partial(self._stream, queue, self.tee.join(is_bucket=queue.is_bucket)))
 
     def keep(self, file: File) -> None:
         """The upload has become `file`. `Targets.wait` has the results."""
@@ -139,7 +139,7 @@ class Transfer:
         while self._running:  # a dropped target has been cancelled
             await trio.lowlevel.checkpoint()
         for queue, result in self._results.items():
-            queue.report(self._id, result)
+            queue.report(self.id, result)
         return [self._results[queue] for queue in self._queues]
 
     def close(self) -> None:
@@ -187,6 +187,7 @@ class _Queue:
         self.results: FIFOCache[bytes, TargetView] = FIFOCache(FILES_MAX)
         self.latest = TargetView(target.name, 0, "no file was sent yet")
         self.name = target.name
+        self.is_bucket = target.url.scheme in BUCKET_OPTIONS
         self.timeouts = self.streams = 0
         self._target = target
         self._files = files
@@ -238,7 +239,7 @@ class _Queue:
         """Whether sending from the disk may work where streaming failed, and cannot store the file twice."""
         scheme = self._target.url.scheme
         is_chunked = arriving.length is None or scheme.startswith("tus+")
-        if scheme in BUCKET_OPTIONS:  # a second upload replaces the first
+        if self.is_bucket:  # a second upload replaces the first
             return error.status in (400, 408, 502)
         if is_chunked and error.status in _NEEDS_LENGTH:
             return True
@@ -295,7 +296,7 @@ class _Queue:
 
     def _send_to_target(self, outgoing: OutgoingFile | ArrivingFile) -> None:
         # Import only now, so that nodes without such a target start sooner and need less memory.
-        if self._target.url.scheme in BUCKET_OPTIONS:
+        if self.is_bucket:
             from node.apps.files.targets.buckets import send_to_bucket
 
             send_to_bucket(self._target.url, outgoing)

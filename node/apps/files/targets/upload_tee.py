@@ -3,8 +3,12 @@
 They read the spool, each at its own pace. From the first byte that does not fit there, they share a window in
 memory, and the upload waits for the slowest. No target sees the end before `end` is called, so a broken
 upload is a broken request at each of them.
+
+A bucket reads two parts at once, and then nothing until one has arrived. Meanwhile the upload trickles on
+beyond the window, so that neither the other targets nor a proxy in front of the node time out.
 """
 
+import math
 import os
 from collections import deque
 from collections.abc import Callable
@@ -17,22 +21,33 @@ import trio
 from eventbus import Wakeup
 from node.apps.files.targets.outgoing import BLOCK_BYTES, UNREADABLE, NotStreamable, UploadBroken
 from node.delivery.failure import Failure
+from node.settings.targets import BUCKET_PART_S
 from storage import system
 from storage.files.blob import opened
 
 WINDOW_BYTES = 4 * 1024 * 1024
 
-# How long one target may hold up the others. They get nothing meanwhile, and a node gives up after 30 s.
+# How long a web server may hold up the others. They get nothing meanwhile, and a node gives up after 30 s.
 STALL_S = 20.0
 
-# While a target catches up in the spool, the others get pieces of this size: what a node needs in 30 s.
+# Beside a bucket, or a target that catches up in the spool, blocks have this size: what a node needs in 30 s.
 _TRICKLE_BYTES = 64 * 1024
+
+# The trickle beside a bucket. nginx gives up after 60 s, and notices progress only when megabytes have left
+# the sockets' buffers. The rate is below a bucket's least speed, so each part makes up for the overflow.
+_TRICKLE_BYTES_PER_S = 64 * 1024
+
+# Only a bucket that catches up in the spool lets the overflow grow. From half of this on, the trickle slows
+# to what a node needs.
+OVERFLOW_BYTES_MAX = 16 * 1024 * 1024
+_SLOW_TRICKLE_BYTES_PER_S = 4 * 1024
 
 
 @dataclass(eq=False)
 class Reader:
-    """One target's position. It no longer needs the bytes before `offset`."""
+    """One target's position. It no longer needs the bytes before `offset`, and may pause for `stall_s`."""
 
+    stall_s: float
     offset: int = 0
     moved_s: float = field(default_factory=trio.current_time)
     dropped: Failure | None = None
@@ -54,14 +69,17 @@ class UploadTee:
         self.readers: list[Reader] = []
         self._window = deque[tuple[int, bytes]]()
         self._behind: int | None = None  # the slowest offset when the spool ended
+        self._has_bucket = False
+        self._written_s = trio.current_time()
         self._changed = Wakeup()
 
     @property
     def needs_spool(self) -> bool:
         return self._slowest() < self.spooled
 
-    def join(self) -> Reader:
-        self.readers.append(reader := Reader())
+    def join(self, *, is_bucket: bool = False) -> Reader:
+        self._has_bucket |= is_bucket
+        self.readers.append(reader := Reader(BUCKET_PART_S if is_bucket else STALL_S))
         return reader
 
     def leave(self, reader: Reader) -> None:
@@ -77,13 +95,15 @@ class UploadTee:
         """Pass on bytes that are not in the spool. Waits for the slowest target, or drops it."""
         if self._behind is None:
             self._behind = self._slowest()
-        step = _TRICKLE_BYTES if self.needs_spool else BLOCK_BYTES
+        step = _TRICKLE_BYTES if self.needs_spool or self._has_bucket else BLOCK_BYTES
         for start in range(0, len(data), step):
-            while self.readers and self.size > self._size_max():
-                await self._wait_for_slowest()
+            block = data[start : start + step]
+            while self.readers and (pause_s := self._pause_s(len(block))) > 0:
+                await self._wait_for_slowest(min(pause_s, 1))
             while self._window and self._window[0][0] + len(self._window[0][1]) <= self._slowest():
                 self._window.popleft()
-            self._window.append((self.size, block := data[start : start + step]))
+            self._window.append((self.size, block))
+            self._written_s = trio.current_time()
             self.size += len(block)
             self._changed.notify()
 
@@ -131,16 +151,26 @@ class UploadTee:
         # Open the window gradually while a target catches up, so that the others do not time out.
         return self.spooled + WINDOW_BYTES * max(slowest - behind, 0) // max(self.spooled - behind, 1)
 
-    async def _wait_for_slowest(self) -> None:
+    def _pause_s(self, block_bytes: int) -> float:
+        """Return how long the next block must wait, unless the slowest target moves."""
+        overflow = self.size - self._size_max()
+        if overflow <= 0:
+            return 0
+        if not self._has_bucket or overflow >= OVERFLOW_BYTES_MAX:
+            return math.inf
+        rate = _TRICKLE_BYTES_PER_S if overflow < OVERFLOW_BYTES_MAX / 2 else _SLOW_TRICKLE_BYTES_PER_S
+        return self._written_s + block_bytes / rate - trio.current_time()
+
+    async def _wait_for_slowest(self, timeout_s: float) -> None:
         slowest = min(self.readers, key=lambda reader: (reader.offset, reader.moved_s))
-        if len(self.readers) > 1 and trio.current_time() >= slowest.moved_s + STALL_S:
+        if len(self.readers) > 1 and trio.current_time() >= slowest.moved_s + slowest.stall_s:
             slowest.dropped = Failure(
-                f"the target took nothing for {STALL_S:.0f} s and was dropped", final=True, status=504
+                f"the target took nothing for {slowest.stall_s:.0f} s and was dropped", final=True, status=504
             )
             slowest.scope.cancel()
             self.leave(slowest)
             return
-        with trio.move_on_after(1):
+        with trio.move_on_after(timeout_s):
             await self._changed.wait()
 
 

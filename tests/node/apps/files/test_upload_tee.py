@@ -2,10 +2,12 @@
 
 from itertools import pairwise
 
+import pytest
 import trio
 
 from node.apps.files.targets.outgoing import BLOCK_BYTES
-from node.apps.files.targets.upload_tee import STALL_S, WINDOW_BYTES, UploadTee
+from node.apps.files.targets.upload_tee import OVERFLOW_BYTES_MAX, STALL_S, WINDOW_BYTES, UploadTee
+from node.settings.targets import BUCKET_PART_S
 from tests.files import MIB, noise
 
 
@@ -60,3 +62,50 @@ async def test_a_fast_target_gets_bytes_while_a_slow_one_reads_a_large_spool(aut
     assert max(after[0] - before[0] for before, after in pairwise(blocks)) < 30
     assert min(len(block) for _, block in blocks) >= 64 * 1024
     assert slow.dropped is None
+
+
+async def pass_beside_bucket(part_s, spooled=0):
+    """Pass 32 MiB to a web server and a bucket. Return the bucket, and when the server got each block."""
+    tee, data = UploadTee(None), noise(32 * MIB)
+    tee.note_spooled(spooled)
+    server, bucket = tee.join(), tee.join(is_bucket=True)
+    server.offset = spooled
+
+    async def take_parts():
+        with bucket.scope:
+            while True:
+                await trio.sleep(part_s)
+                in_memory = tee.size - max(bucket.offset, spooled)
+                assert in_memory <= WINDOW_BYTES + OVERFLOW_BYTES_MAX + BLOCK_BYTES
+                bucket.offset, bucket.moved_s = bucket.offset + 8 * MIB, trio.current_time()
+
+    async def upload():
+        await tee.write(data)
+        tee.end()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(take_parts)
+        nursery.start_soon(upload)
+        blocks = await receive(tee, server, 0, spooled)
+        nursery.cancel_scope.cancel()
+    assert b"".join(block for _, block in blocks) == data
+    return bucket, [at_s for at_s, _ in blocks]
+
+
+@pytest.mark.parametrize(("spooled", "gap_s_max"), [(0, 2), (64 * MIB, STALL_S)])
+async def test_a_slow_bucket_sets_the_pace_and_starves_nobody(autojump_clock, spooled, gap_s_max):
+    bucket, times_s = await pass_beside_bucket(BUCKET_PART_S - 1, spooled)
+    assert bucket.dropped is None
+    assert times_s[-1] > 2 * BUCKET_PART_S
+    assert max(after - before for before, after in pairwise(times_s)) < gap_s_max
+
+
+async def test_the_memory_is_bounded_while_a_bucket_catches_up_for_an_hour(autojump_clock):
+    bucket, times_s = await pass_beside_bucket(100, 36 * 8 * MIB)
+    assert (bucket.dropped, times_s[-1] > 3600) == (None, True)
+
+
+async def test_a_bucket_that_hangs_is_dropped_after_the_time_of_a_part(autojump_clock):
+    bucket, times_s = await pass_beside_bucket(3600)
+    assert "took nothing for 120 s" in str(bucket.dropped)
+    assert BUCKET_PART_S <= times_s[-1] < BUCKET_PART_S + 2
