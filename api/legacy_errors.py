@@ -35,12 +35,14 @@ class OriginalAnswer(msgspec.Struct, frozen=True):
 
 class BroadcasterAnswer(msgspec.Struct, frozen=True):
     """An answer or an error, in the format of the old broadcaster of uploads. `status` is the HTTP status.
-    Only the result of a broadcast has `kept`, which is false if a file did not fit on the node."""
+    Only the result of a broadcast has `kept`, which is false if a file did not fit on the node, and
+    `ids`, which has the id of each file in the order of the form."""
 
     status: int
     message: str
     data: dict[str, Any] | None = None
     kept: bool | msgspec.UnsetType = msgspec.UNSET
+    ids: list[str] | msgspec.UnsetType = msgspec.UNSET
 
 
 def render_legacy(problem: Problem, path: str) -> Rendered | None:

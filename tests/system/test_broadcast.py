@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import quote
 
 import pytest
 
@@ -173,6 +174,40 @@ def test_a_bucket_gets_a_file_that_passes_through_whole_or_not_at_all(moto):  # 
         wait_until(lambda: "<Upload>" not in listed("?uploads"), "the broken upload is aborted")
         assert listed("").count("<Key>") == 1
         assert f"<Size>{len(LARGE)}<" in listed("")
+
+
+@pytest.mark.heavy
+def test_the_ids_of_the_answer_lead_to_the_objects(moto):  # noqa: F811
+    files = [LARGE, SMALL, b"last"]
+    with lone_node(ROOM, f"--target=s3://bucket?endpoint={moto.url}") as node:
+        ids = broadcast(node, *files).json()["ids"]
+        assert [node.ask("GET", f"/v1/files/{id}").status for id in ids] == [404, 200, 200]
+    paths = [quote(f"/bucket/{id}/é 1.png") for id in ids]
+    assert [moto.ask("GET", path, authorization="Bearer any").body for path in paths] == files
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(("refusal", "expected"), [(503, [200, 200]), (403, [502, 403])])
+def test_an_upload_outlasts_a_short_outage_of_a_bucket_but_no_refusal(monkeypatch, refusal, expected):
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+        monkeypatch.setenv(name, "SECRET")
+    times_s = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_PUT(self):
+            self.rfile.read(int(self.headers["content-length"]))
+            times_s.append(time.monotonic())
+            self.send_response(refusal if times_s[-1] < times_s[0] + 5 else 200)
+            self.send_header("etag", '"1"')
+            self.end_headers()
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as bucket:
+        threading.Thread(target=bucket.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            with lone_node(f"--target=s3://bucket?endpoint=http://127.0.0.1:{bucket.server_port}") as node:
+                assert statuses(broadcast(node, b"small")) == expected
+        finally:
+            bucket.shutdown()
 
 
 @pytest.mark.heavy

@@ -5,7 +5,7 @@ its disk. A web server gets a request with `Content-Length`. If the client's own
 server gets a chunked one first.
 
 If it does not fit, the slowest target sets the pace. A target that accepts no bytes for 20 s while others
-wait is dropped; a bucket must take one part in that time. A target whose connection breaks has failed, unless
+wait is dropped; a bucket has two minutes for each part. A target whose connection breaks has failed, unless
 the bytes to send again are still in the buffer of 4 MiB.
 
 - The node knows only the length of the whole form. It keeps a file if all that remains of the form fits, so
@@ -64,6 +64,7 @@ class Broadcast:
         self._node = receiver.node
         self._kept: list[ReceivedFile] = []
         self._passed: list[_Passed] = []
+        self._ids: list[str] = []  # of both, in the order of the form
         self._is_lost = False  # a file is neither here nor at any target
 
     async def answer(self) -> Response:
@@ -85,13 +86,16 @@ class Broadcast:
             names = ", ".join(passed.name for passed in self._passed)
             message += f"; the node has not kept {names}: {self._passed[0].reason}"
         headers = {"content-type": JSON} | ({"location": file_path(files[0].record.id)} if files else {})
-        response = json_response(BroadcasterAnswer(status, message, data, not self._passed), headers)
+        response = json_response(
+            BroadcasterAnswer(status, message, data, not self._passed, self._ids), headers
+        )
         response.status_code = status
         return response
 
     async def _receive(self) -> None:
         if not (self._node.targets.latest() and goes_to_targets()):
-            self._kept = await self._receiver.receive(None)
+            for received in await self._receiver.receive(None):
+                self._keep(received)
             return
         async with self._receiver.body() as read:
             self._node.files.check_on()
@@ -123,7 +127,7 @@ class Broadcast:
             if upload and is_signed:
                 await copy(form.read, upload)
                 upload.posted = posted_file(posted.id, *part, await files.fields())
-                self._kept.append(await self._receiver.publish(upload))
+                self._keep(await self._receiver.publish(upload))
                 return
             head = b""
             while len(head) < HEAD_BYTES and (data := await form.read()):
@@ -145,12 +149,17 @@ class Broadcast:
         if upload:
             upload.posted = posted
             async with transfer.tee.moving:
-                self._kept.append(await self._receiver.publish(upload, forward=transfer.keep))
+                self._keep(await self._receiver.publish(upload, forward=transfer.keep))
             return
         self._receiver.permitted(posted)
         results = await transfer.finish()
         self._passed.append(_Passed(posted.name, reason, results))
+        self._ids.append(transfer.id)
         self._is_lost = all(result.status != 200 for result in results)
+
+    def _keep(self, received: ReceivedFile) -> None:
+        self._kept.append(received)
+        self._ids.append(received.file.record.id)
 
 
 async def _copy(data: bytes, files: FormFiles, transfer: Transfer, upload: Upload | None) -> str:
