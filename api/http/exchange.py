@@ -249,8 +249,6 @@ class GuardedWSStream(WSStream):
     _ping_interval_s: float | None = None
     # Anything, since the last ping.
     _received = True
-    # While the application is slow to take data, the server does not read, so nothing can arrive.
-    _delivering = False
     # Exists once a long message has arrived. Set when the application has handled all messages, or ended.
     _caught_up: trio.Event | None = None
 
@@ -292,9 +290,8 @@ class GuardedWSStream(WSStream):
             await super().handle(event)
             self._over.set()
         elif self.handshake.accepted:
-            self._received = self._delivering = True
+            self._received = True
             await super().handle(event)
-            self._delivering = False
         else:
             await self._refuse_early_data()
 
@@ -386,7 +383,8 @@ class GuardedWSStream(WSStream):
                 await trio.lowlevel.checkpoint()
             if self.closed:
                 return
-            if self.buffer.length and not (self._received or self._delivering):
+            # While a busy application keeps the server from reading, the buffer is empty.
+            if self.buffer.length and not self._received:
                 Exchange.of(self.scope).count_cut()
                 await self._end()
                 return

@@ -194,16 +194,17 @@ async def test_a_client_that_tcp_gives_up_on_counts_as_cut(records: int) -> None
 @pytest.mark.heavy
 @pytest.mark.also_https
 async def test_a_client_stays_connected_while_the_application_is_busy(virtual_clock: trio.abc.Clock) -> None:
-    """While the application is busy, the server does not read the answers to its pings.
+    """While the application is busy, the server does not read the rest of a message.
 
     So it must not disconnect the client.
     """
     app = PlainApp()
     async with running(app, HttpLimits(websocket_ping_interval_s=0.1)) as server:
         client = await opened(server, HANDSHAKE.replace(b"/ws", b"/held"))
-        await client.say(frame(b"hi") * (2 * INBOX_EVENTS_MAX))
+        await client.say((frame(b"hi") * (2 * INBOX_EVENTS_MAX))[:-1])
         for _ in range(5):
             assert await client.take(2) == b"\x89\x00"
+        await client.say(frame(b"hi")[-1:])
         app.gate.set()
         await client.until(b"\x81\x02hi" * 2)
         await eventually(lambda: len(app.heard) == 2 * INBOX_EVENTS_MAX)
