@@ -11,7 +11,7 @@ class ServerStatistics:
     current values. All others count from the start of the server."""
 
     connections_open: int = 0
-    # Closed at once, over the total limit or that of their address.
+    # Closed without a slot, at the total limit or that of their address.
     connections_refused: int = 0
     # Ended by an unexpected exception, which is a bug.
     connections_failed: int = 0

@@ -108,7 +108,7 @@ class Reader:
         return self.feeds.send_budget.full(self.address) is None
 
     async def take(self, feed: Feed) -> Chunk | None:
-        """Return the next chunk. A large one may have to wait, and counts as send_budget until `release`."""
+        """Return the next chunk. A large one may have to wait, and is in the `SendBudget` until `release`."""
         chunk = feed.next_chunk(math.inf if self.has_room else SMALL_BYTES_MAX)
         if chunk is None and feed.is_behind:
             await self.feeds.send_budget.wait(self.address)
@@ -225,7 +225,7 @@ class Reader:
                 self.release()
 
     def close(self, *, cut_at: str | None = None) -> None:
-        """`cut_at` is the client's last cursor, if it was disconnected for not reading."""
+        """`cut_at` is the client's last cursor, if it was cut because it did not read or had vanished."""
         self.release()
         self._keep_alive, self._keep_alive_due_s = _NO_KEEP_ALIVE, math.inf
         while self.attached:

@@ -20,7 +20,7 @@ class FeedStatistics:
     Attributes:
         open: how many feeds are open now.
         opened: how many feeds were opened since the start of the node.
-        cut: how many feeds ended because the client did not read.
+        cut: how many feeds ended because the client did not read or had vanished.
         records: how many records were sent.
         refused: how many clients were refused because too many feeds were open.
     """

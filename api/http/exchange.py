@@ -228,7 +228,7 @@ class GuardedHTTPStream(HTTPStream):
             await state.refuse(problem, self.scope["path"]).send_to(super().app_send)
 
     async def hang_up(self, cut: bool) -> None:
-        """Report the client's EOF; it may still read. `cut`: it was dropped for not reading."""
+        """Report the client's EOF; it may still read. `cut`: it did not read, or has vanished."""
         if not self.closed:
             message = {"type": "http.disconnect", "reason": CUT if cut else ""}
             await self.app_put(cast("ASGIReceiveEvent", message))
@@ -296,7 +296,7 @@ class GuardedWSStream(WSStream):
             await self._refuse_early_data()
 
     async def hang_up(self, cut: bool) -> None:
-        """Close after the client's EOF. `cut`: it was dropped for not reading."""
+        """Close after the client's EOF. `cut`: it did not read, or has vanished."""
         if cut and self.app_put is not None and not self.closed:
             message = {"type": "websocket.disconnect", "code": CloseReason.ABNORMAL_CLOSURE, "reason": CUT}
             await self.app_put(cast("ASGIReceiveEvent", message))

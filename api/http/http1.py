@@ -92,7 +92,7 @@ class GuardedH11(H11Protocol):
 
     Attributes:
         finished: the connection is closing; further input is ignored.
-        cut: it closes because the client does not read.
+        cut: it closes because the client does not read or has vanished.
     """
 
     def __init__(

@@ -177,7 +177,9 @@ def _feeds(counts: FeedStatistics) -> Iterator[Metric]:
         {kind: of[kind] for kind in FEED_KINDS} for of in (counts.open, counts.cut, counts.records)
     )
     yield metric("dayfly_feeds", "Clients that receive records or publish.", now, "kind")
-    yield metric("dayfly_feeds_cut_total", "Feeds closed because the client did not read.", cut, "kind")
+    yield metric(
+        "dayfly_feeds_cut_total", "Feeds closed because the client did not read or had vanished.", cut, "kind"
+    )
     yield metric("dayfly_feeds_refused_total", "Feeds refused because too many were open.", counts.refused)
     yield metric("dayfly_feed_records_total", "Records sent to clients of feeds.", records, "kind")
 

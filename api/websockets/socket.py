@@ -35,7 +35,7 @@ class Socket:
     """One client's WebSocket.
 
     Attributes:
-        cut: whether the node closed the connection because the client did not read.
+        cut: whether the node closed the connection because the client did not read or had vanished.
         ping_interval_s: replaces the server's interval, if it is set before `accept`.
         send_now: sends complete frames without blocking.
     """
