@@ -292,6 +292,7 @@ class GuardedWSStream(WSStream):
         elif self.handshake.accepted:
             self._received = True
             await super().handle(event)
+            self._received = True  # The time that the application took is not the client's silence.
         else:
             await self._refuse_early_data()
 

@@ -204,7 +204,8 @@ async def test_a_client_stays_connected_while_the_application_is_busy(virtual_cl
         await client.say((frame(b"hi") * (2 * INBOX_EVENTS_MAX))[:-1])
         for _ in range(5):
             assert await client.take(2) == b"\x89\x00"
-        await client.say(frame(b"hi")[-1:])
         app.gate.set()
-        await client.until(b"\x81\x02hi" * 2)
+        await client.until(b"\x81\x02hi" * (2 * INBOX_EVENTS_MAX - 1))
+        assert await client.take(2) == b"\x89\x00"  # The client gets a whole interval for the rest.
+        await client.say(frame(b"hi")[-1:])
         await eventually(lambda: len(app.heard) == 2 * INBOX_EVENTS_MAX)
