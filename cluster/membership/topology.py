@@ -38,7 +38,7 @@ class Topology:
         self._children: dict[bytes, list[bytes]] = {}
         self._checksum = 0
         self.version = 0  # rises with each change of the graph
-        # Rises if `reached` may have changed, or anything in an entry other than its links.
+        # Rises if `reached` may have changed, or anything in an entry other than links and known goodbyes.
         self.reach_version = 0
         self.on_change: Callable[[], None] = lambda: None
 
@@ -109,10 +109,7 @@ class Topology:
         before = self._neighbours.pop(author, frozenset())
         if entry.relays:
             self._neighbours[author] = frozenset(split_node_ids(entry.peers))
-        only_links_differ = (
-            held is not None and replace(held, number=entry.number, peers=entry.peers) == entry
-        )
-        if only_links_differ and self._keeps_own_tree(author, before):
+        if held is not None and self._only_links_differ(held, entry) and self._keeps_own_tree(author, before):
             self._drop_caches(kept_trees={self.node_id: self._trees[self.node_id]})
         else:
             self.changed()
@@ -152,6 +149,12 @@ class Topology:
         self._trees, self._children, self._checksum = kept_trees, {}, 0
         self.version += 1
         self.on_change()
+
+    def _only_links_differ(self, held: Links, entry: Links) -> bool:
+        """Whether `entry` has no other news. Each peer of a node that stops repeats its goodbye."""
+        if replace(held, number=entry.number, peers=entry.peers, stopped=entry.stopped) != entry:
+            return False
+        return set(split_node_ids(entry.stopped)).difference(split_node_ids(held.stopped)) <= self._stopped
 
     def _keeps_own_tree(self, author: bytes, before: frozenset[bytes]) -> bool:
         """Whether this node's cached tree surely still holds. `before` is whom `author` named until now."""

@@ -17,7 +17,7 @@ def reach_of(topology):
     entries = [topology.entries[node] for node in topology.connected]
     return (
         [(node, parent, topology.profile(node)) for node, parent in topology.reached.items()],
-        [(entry.profile, entry.leaves, entry.stopped, entry.forgotten, entry.relays) for entry in entries],
+        [(entry.profile, entry.leaves, entry.forgotten, entry.relays) for entry in entries],
     )
 
 
@@ -85,3 +85,17 @@ def test_a_link_between_two_peers_changes_their_paths_but_not_the_reach():
     topology.put(Links(Profile(b), 2, me + a), 0.0)
     assert topology.children(a) == []
     assert topology.reach_version == reach_version
+
+
+def test_only_the_first_mention_of_a_goodbye_changes_the_reach():
+    me, a, b, gone, unknown = NODES[:5]
+    topology = Topology(me, [a, b])
+    for peer in (a, b):
+        topology.put(Links(Profile(peer), 1, me + gone), 0.0)
+    topology.stopped([gone])
+    assert list(topology.reached) == [a, b]
+    reach_version = topology.reach_version
+    topology.put(Links(Profile(a), 2, me, stopped=gone), 0.0)
+    assert topology.reach_version == reach_version
+    topology.put(Links(Profile(b), 2, me, stopped=gone + unknown), 0.0)
+    assert topology.reach_version > reach_version
