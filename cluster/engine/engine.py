@@ -265,6 +265,8 @@ class Engine:
         if now.s - last.s > PAUSE_S or abs(now.wall_ms - last.wall_ms) > PAUSE_S * 1000:
             self._contacts.check_pause(last, now, self.deadline_s)
         effects = self._dispatch(event, now)
+        if self.members.is_displaced and not self._suspicions.is_leaving:
+            effects += self._publish(now)
         if self._old_peers and self._holdings.has_labels:
             reason = (
                 "the cluster has attributes or retractions, which older releases do not know: upgrade them"

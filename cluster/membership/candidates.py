@@ -58,7 +58,8 @@ BEACON_TRIES_MAX = 3
 # How long a former peer is dialled.
 MEMBER_FORGET_S = 24 * 3600.0
 
-# How long to skip an address that led to ourselves. Later it may be another node's.
+# How long to skip an address that led to ourselves. Later it may be another node's. The skip ends sooner
+# if the network may have changed, and does not hold against another node's beacon.
 OWN_S = 3600.0
 
 # Between lookups of a `--join` name.
@@ -196,6 +197,7 @@ class Candidates:
 
     def link_up(self, peer: bytes, address: str) -> None:
         """Keep `address` for the peer, and forget its other addresses."""
+        self._own.pop(address, None)
         candidate = self._promote(address)
         for other, each in list(self._known.items()):
             if each.node_id == peer and each.join is None and (other == address or not each.in_flight):
@@ -207,6 +209,8 @@ class Candidates:
         self._known[address] = candidate
 
     def link_down(self, peer: bytes, reason: str, now: Now) -> None:
+        if not self._linked:  # This node may be moving, and a peer may get its address.
+            self._own.clear()
         ours = [c for c in self._known.values() if c.node_id == peer]
         for candidate in ours:
             candidate.next_s = now.s + self._head_start(peer) + self._rng.uniform(0.0, 0.1)
@@ -290,7 +294,7 @@ class Candidates:
 
     def beacon(self, node_id: bytes, address: str, now: Now) -> float | None:
         """Return when to dial the sender, or None."""
-        if node_id == self._node_id or node_id in self._linked or self._is_own(address, now):
+        if node_id == self._node_id or node_id in self._linked:
             return None
         known = self._known.get(address)
         if known is not None:
@@ -361,9 +365,11 @@ class Candidates:
             self._hints.drop(event.address)
 
     def mark_own(self, address: str, now: Now) -> None:
+        known = self._known.pop(address, None)
+        if known is not None and known.has_linked:  # We have a peer's address, so it may have ours.
+            self._own.clear()
         self._own[address] = now.s + OWN_S
         self._hints.drop(address)
-        self._known.pop(address, None)
         for join in self._join.values():
             join.addresses = [other for other in join.addresses if other != address]
 

@@ -7,6 +7,10 @@ circulates for ever. A lost fact is not repaired, since the next comes soon
 (docs/contributing/decisions/0006).
 
 A node that is suspected or has stopped is unlisted sooner. `suspicions.py` spreads such news.
+
+Of two live facts with one address, the later unlists the other, which is usually the same node before a
+restart. That is wrong after a clock was set back, or when two machines have exchanged their addresses. The
+node that is *displaced* in this way answers at once with a still later fact.
 """
 
 from bisect import bisect_left, insort
@@ -97,6 +101,7 @@ class MemberList:
         self._gone: dict[bytes, MemberView] = {}  # stopped or lost, the earliest first
         self._not_refuting: set[bytes] = set()  # the listed nodes of earlier releases
         self.version = 0  # rises when a node is listed or unlisted, or turns out to have stopped
+        self.is_displaced = False  # until this node's next fact
         self._self: Hello | None = None
         self._host = ""
         self._next_s = 0.0
@@ -189,6 +194,7 @@ class MemberList:
         assert self._self is not None, "a node cannot publish its address before its first link is up"
         period_s = max(FACT_S, len(self._ids) / FACTS_PER_S_MAX)
         self._next_s = now.s + period_s * jitter
+        self.is_displaced = False
         fact = _Fact(
             self.own_address,
             self._self.name,
@@ -203,9 +209,10 @@ class MemberList:
         return record.digest
 
     def _stamp_ms(self, now: Now) -> int:
-        """Return a time stamp above that of our last fact, since others ignore older ones."""
-        held = self._known.get(self.node_id)
-        next_ms = now.wall_ms if held is None else held.record.time_stamp + 1
+        """Return a time stamp above those of our last fact and of the last one with our address."""
+        authors = (self.node_id, self._at.get(self.own_address, b""))
+        stamps = [self._known[node].record.time_stamp for node in authors if node in self._known]
+        next_ms = max(stamps, default=0) + 1
         # If our clock was wrong and the last fact was far in the future, other nodes have refused that fact.
         return now.wall_ms if next_ms > now.wall_ms + FUTURE_MS_MAX else max(now.wall_ms, next_ms)
 
@@ -349,7 +356,7 @@ class MemberList:
         self._forget(node_id)
         elsewhere = is_loopback(fact.address) and not is_loopback(self._host or fact.address)
         other = None if elsewhere else self._known.get(self._at.get(fact.address, b""))
-        outdated = other is not None and other.record.time_stamp > record.time_stamp
+        outdated = other is not None and other.state == ALIVE and other.record.time_stamp > record.time_stamp
         listed = life_s > 0 and not outdated
         kept_s = now_s + max(fact.life_s, FACT_S * FACT_TTL_PERIODS)
         view = MemberView(node_id, fact, record, now_s + life_s if listed else 0.0, kept_s)
@@ -367,13 +374,15 @@ class MemberList:
             self._gone = {
                 i: v for i, v in self._gone.items() if v.fact.name != fact.name and v.address != fact.address
             }
-        elif not outdated:
-            self._note_gone(view)
-        if not outdated:
             if other is not None:
                 self._unlist(other.node_id)  # the same node before a restart, which gave it a new id
                 self.version += 1
+                # Only once for each rival, or two nodes behind one NAT would answer each other for ever.
+                if other.node_id == self.node_id and (held is None or held.address != fact.address):
+                    self.is_displaced = True
             self._at[fact.address] = node_id
+        elif not outdated:
+            self._note_gone(view)
 
     def _end(self, view: MemberView) -> None:
         """Unlist a node that is gone."""

@@ -421,6 +421,8 @@ class Dial:
 
     def begin(self) -> None:
         world, source = self._host.world, self._host.address
+        if source == self._address:
+            world.own_dials[self._host.name] += 1
         if not (world.passes(source, self._address) and world.passes(self._address, source)):
             self._report_after(DIAL_S, "no answer")
             return

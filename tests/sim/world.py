@@ -91,6 +91,7 @@ class World:
         self.posted: dict[bytes, tuple[Record, float]] = {}  # digest: the accepted record, and when
         self.latencies_s: list[float] = []
         self.totals: Counter[str] = Counter()
+        self.own_dials: Counter[str] = Counter()  # by the name of a node: how often it has dialled itself
         self.probe: Probe | None = None
         self.on_ready: Callable[[Host, io.ReportReady], None] = lambda host, report: None
         self.events = 0
@@ -159,6 +160,10 @@ class World:
 
     def ended(self, host: "Host") -> None:
         del self._living[host.address]
+
+    def addresses_changed(self) -> None:
+        """Call this after running hosts have got other machines."""
+        self._living = {host.address: host for host in self.living()}
 
     def living(self) -> "list[Host]":
         """Return all running nodes, in the order of their start."""

@@ -264,3 +264,30 @@ def test_a_clock_that_was_ahead_for_a_moment_removes_no_node(ahead_s: float) -> 
         assert admit(ours, period * FACT_S, fact(theirs, period * FACT_S)).stored
         ours.expire(period * FACT_S)
         assert listed(ours) == ["n2"]
+
+
+def restarted() -> MemberList:
+    """Return the list of node 3, which has the address of node 2."""
+    new = members(3)
+    new.met(Hello(1, 1, [], node(3), 0, "c", "n3", 7946, "", "r", 0, 0), "10.0.0.2")
+    return new
+
+
+@pytest.mark.parametrize("goodbye_first", [True, False])
+def test_a_goodbye_with_a_later_stamp_does_not_unlist_the_next_node(goodbye_first: bool) -> None:
+    ours = members(1)
+    facts = [fact(members(2), 10.0, leaving=True), fact(restarted(), 1.0)]
+    admit(ours, 10.0, *(facts if goodbye_first else reversed(facts)))
+    assert listed(ours) == ["n3"]
+
+
+def test_a_displaced_node_answers_each_rival_once_with_a_later_fact() -> None:
+    ours, old, new = members(1), members(2), restarted()
+    before = fact(old, 10.0)
+    admit(ours, 11.0, before, fact(new, 1.0))
+    admit(new, 1.0, before)
+    assert new.is_displaced
+    admit(ours, 11.0, fact(new, 1.0))
+    assert listed(ours) == ["n3"]
+    admit(new, 2.0, fact(old, 12.0))
+    assert not new.is_displaced

@@ -289,13 +289,32 @@ def test_our_own_address_is_ignored_for_an_hour() -> None:
     """After an hour, the address may belong to another node."""
     table, address = candidates("join:1"), "10.0.0.9:1"
     for at_s, dialled in ((0.0, [address]), (OWN_S - 1, []), (OWN_S, [address]), (2 * OWN_S - 1, [])):
-        table.beacon(node(9), address, now(at_s))
         table.add_members([Member(node(9), address)], now(at_s))
         table.resolved("join:1", [address], "", now(at_s))
         assert dials(table.tick(now(at_s + HIGHER_ID_WAITS_S))) == dialled
         assert len(table.lost) == len(dialled)
         if dialled:
             table.mark_own(address, now(at_s))
+
+
+def test_another_node_that_announces_our_former_address_is_dialled() -> None:
+    table = candidates()
+    table.mark_own("10.0.0.9:1", now(0))
+    table.beacon(node(9), "10.0.0.9:1", now(1))
+    assert dials(table.tick(now(2))) == ["10.0.0.9:1"]
+
+
+@pytest.mark.parametrize("change", ["the last link ends", "we get the peer's address"])
+def test_our_former_address_is_dialled_after_a_sign_of_a_move(change: str) -> None:
+    table, ours, theirs = candidates("join:1"), "10.0.0.8:1", "10.0.0.9:1"
+    table.link_up(node(9), theirs)
+    table.mark_own(ours, now(0))
+    if change == "the last link ends":
+        table.link_down(node(9), "silent", now(1))
+    else:
+        table.mark_own(theirs, now(1))
+    table.resolved("join:1", [ours], "", now(1))
+    assert ours in dials(table.tick(now(2)))
 
 
 def test_members_named_by_a_peer_are_dialled_unless_linked() -> None:

@@ -35,7 +35,7 @@ class Owed:
         pass
 
     def stored(self, host, record):
-        if record.digest in self.notices:
+        if record.digest in self.notices or not record.id.startswith("nodes/"):
             return
         owed = name_of(record).removeprefix("nodes/"), is_down(record)
         if owed not in self.open:
@@ -48,6 +48,8 @@ class Owed:
 class Fleet(House):
     """Watched machines, started one after the other."""
 
+    wait_s = WAIT_S
+
     def __init__(self, count, mesh_max=64, seed=1, delay_s=(0.001, 0.01), watch=None):
         self.world = World(seed, delay_s, multicast=False, watch=watch)
         self.world.mesh = mesh_max, mesh_max * 3 // 4
@@ -57,7 +59,7 @@ class Fleet(House):
 
     def grow(self, count, skew_ms=0):
         for _ in range(count):
-            self.add(f"m{len(self.boxes)}", WAIT_S, self.world.rng.randint(-skew_ms, skew_ms))
+            self.add(f"m{len(self.boxes)}", self.wait_s, self.world.rng.randint(-skew_ms, skew_ms))
             self.run(0.1)
         self.settle()
 
@@ -67,7 +69,7 @@ class Fleet(House):
             self.world.dark.discard(box.machine.address)
             known = self.running()[:1]
             if box.host is not None:
-                known += self.world.rng.sample(self.boxes, 3)
+                known += self.world.rng.sample(self.boxes, min(3, len(self.boxes)))
             saved = tuple(other.machine.address for other in known if other is not box)
             MemberHost(self.world, box, self.promises, saved)
 

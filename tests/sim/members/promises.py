@@ -79,13 +79,13 @@ class Promises:
             elif host in self._alone:
                 self._alone.remove(host)
                 self._rejoined_s[host] = now_s
-            for other in _reached(host, lambda a, b: True):
+            for other in reached(host, lambda a, b: True):
                 sight = self._sights[host, other.box]
                 # A stale link to an earlier node says nothing about the machine.
                 if sight.host is None or other.started_s >= sight.host.started_s:
                     sight.host, sight.maybe_s = other, now_s
             self._note_relays(host)
-            working = _reached(host, self._works)
+            working = reached(host, self._works)
             for box in self.boxes:
                 sight = self._sights[host, box]
                 sight.chain_s = min(sight.chain_s, now_s) if box.host in working else inf
@@ -104,7 +104,7 @@ class Promises:
             for box, each in sights.items()
             if box.down_after_s and each.peer is not None and each.maybe_s == now_s
         ]
-        hops = _reached(host, lambda a, b: True)
+        hops = reached(host, lambda a, b: True)
         for sight in sights.values():
             if sight.maybe_s == now_s:
                 nearer = [h.box for h in hops if h.box.down_after_s and hops[h] < hops.get(sight.host, 0)]
@@ -222,7 +222,7 @@ class Promises:
                 raise Violation(f"silent: {box} is off, but its newest notice does not say so")
 
 
-def _reached(host, follows):
+def reached(host, follows):
     """Return the nodes that a chain of links leads to, each with the length of its shortest chain."""
     found = [host]
     hops = {}

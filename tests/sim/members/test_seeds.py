@@ -3,9 +3,15 @@
 import pytest
 
 from tests.seeds import seeds
+from tests.sim.members.moves import MoveRun
 from tests.sim.members.seeds import Run
 
 
 @pytest.mark.parametrize("seed", seeds(12, quick=1))
 def test_the_promises_hold_under_random_faults(seed):
     Run(seed).run()
+
+
+@pytest.mark.parametrize("seed", seeds(8, quick=1))
+def test_nodes_are_found_and_counted_after_exchanged_addresses_and_corrected_clocks(seed):
+    MoveRun(seed).run()
