@@ -9,12 +9,14 @@ is kept for a record, only the *span* from the first pending time stamp to the l
     a peer agrees                               The span shrinks, or ends.
     the first post expires after an outage      The span ends, and a *loss* begins or is prolonged.
     the first post gets old without an outage   It leaves the span, because the status shows a backlog.
+    a corrected clock ends a young post         A loss begins, despite any agreement.
     one TTL after the next link                 The loss ends.
 
 An *outage* is any time without a link, so a restart or a sleep is one too. Invariants:
 
 1. A loss outlasts all posts of the span that it has ended, so those need no further watch.
-2. A loss keeps its `lost_ms` while it lasts, and the next loss has another. So each is told once.
+2. A loss keeps its `lost_ms` while it lasts, and the next loss has another. So each is told once. Only a
+   corrected clock can replace it, by a loss that reaches further back.
 3. On a cluster's only watched member, a loss is dismissed as it begins, and only the log tells of it. All
    other members may be away there, so a time without a link is no fault.
 
@@ -65,6 +67,8 @@ class Unsent:
         self._sleep_ms = min(SLEEP_S * 1000, max(ttl_ms / 2, 2 * PING_BUSY_S * 1000))
         self._had_outage = False  # since `first_ms`
         self._compared_ms = 0  # the latest comparison with any peer
+        self._run_first_ms = 0  # the first and the latest post of this run, whether pending or not
+        self._run_last_ms = 0
 
     @property
     def note(self) -> UnsentNote:
@@ -92,6 +96,8 @@ class Unsent:
             self._had_outage = not self._peers
         self.first_ms = min(self.first_ms, first_ms)
         self.last_ms = max(self.last_ms, last_ms)
+        self._run_first_ms = min(self._run_first_ms or first_ms, first_ms)
+        self._run_last_ms = last_ms
 
     def link_down(self) -> None:
         if not self._peers:
@@ -120,6 +126,19 @@ class Unsent:
         if self.first_ms:
             self.first_ms = min(self.first_ms, first_ms)
             self.last_ms = min(self.last_ms, wall_ms + FUTURE_MS_MAX)
+
+    def clock_corrected(self, from_ms: int, to_ms: int) -> None:
+        """Begin a loss if this step of the clock has ended the latest post in the first half of its life.
+
+        An agreement does not help here, because that peer had the same wrong clock.
+        """
+        last_ms = self._run_last_ms
+        if last_ms and from_ms < last_ms + self._ttl_ms / 2 and last_ms + self._ttl_ms <= to_ms:
+            self.posted(max(self._run_first_ms, from_ms - self._ttl_ms), last_ms)
+            self.lost_ms = min(self.lost_ms, self.first_ms)
+            self.lose()
+            self._run_first_ms = 0
+            self._run_last_ms = 0
 
     def update(self, wall_ms: int) -> None:
         """Begin or end a loss if its time has come."""

@@ -54,6 +54,9 @@ SAME_AGE_S = 0.5
 # ran first goes on.
 SAME_START_S = 900.0
 
+# A clock that is wrong at the boot is usually set within this time, if it has a source.
+FIRST_SETTING_S = 3600.0
+
 # Longer than a power cut or a holiday, and shorter than the years by which a broken clock is usually wrong.
 FAR_MS = 90 * 86_400_000
 
@@ -121,6 +124,7 @@ class ClockDisputes:
         # Unlike `_disputes`, this keeps a member also while another peer agrees with this node.
         self._disputing = TTLCache[str, _PeerClock](LINKS_MAX, DISPUTE_S, timer=lambda: self._now_s)
         self._any = False  # lets a post skip the cache
+        self._was_refused = False  # in this run, by anybody
         self._confirmed = False  # whether a peer has ever agreed with our clock
         self._shift_ms = 0  # the sum of the jumps since then
         self._jumped_s: float | None = None  # the last jump, until a peer agrees again
@@ -148,6 +152,7 @@ class ClockDisputes:
                 the other side may be anybody: a TLS alert or an expired certificate needs no key.
         """
         self._now_s = now.s
+        self._was_refused = True
         reason, theirs, their_ms, claim = refusal
         if theirs is not None:
             their_age_s = (theirs.wall_ms - theirs.incarnation) / 1000
@@ -194,6 +199,10 @@ class ClockDisputes:
             reason = f"this node's clock jumped by {by_ms / 1000:+.0f} s, and the peer has not accepted that"
             self._disputes[peer.address], self._any = _Dispute(reason), True
         return again
+
+    def expects_correction(self, now: Now) -> bool:
+        """Whether a jump now is more likely a correction than the end of a virtual machine's pause."""
+        return self._was_refused or now.s - self._started_s < FIRST_SETTING_S
 
     @property
     def has_witness(self) -> bool:

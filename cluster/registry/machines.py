@@ -38,6 +38,10 @@ MEMBERS_MAX = 256
 # An entry with a longer id is ignored, because the key of its absence might not fit a `RegistryKey`.
 ID_CHARS_MAX = 64
 
+# A relay whose clock was set keeps its old links until their next ping or their timeout. Meanwhile, nodes
+# with different clocks seem to reach each other.
+RELAYED_S_MIN = 15.0
+
 Name = Annotated[str, Meta(max_length=80, pattern=r"^[^\x00-\x1f\x7f-\x9f]+\Z")]
 TimeMs = Annotated[int, Meta(ge=0, le=2**53)]
 _NodeHex = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
@@ -104,6 +108,13 @@ class Machine:
 
     def is_called(self, key: str) -> bool:
         return is_called(key, self.node, self.value.name, self.value.address) or key == self.id
+
+    def was_met(self, now_s: float) -> bool:
+        """Whether it has been a peer in this run, or was reached through others for some time."""
+        if self.known is None:
+            return False
+        until_s = now_s if self.is_present else self.known.left_s
+        return bool(self.known.address) or until_s - self.known.arrived_s >= RELAYED_S_MIN
 
 
 class Machines:

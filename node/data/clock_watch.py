@@ -14,7 +14,8 @@ A node cannot tell a clock that is wrong now from one that was wrong before, so 
 - If the node restarts before it has restamped a record, the record stays on this node alone.
 - If a lone node's right clock jumps back, and a peer with the same wrong time then links, the records are
   restamped with that wrong time. They expire when the clocks are corrected.
-- A record that is posted while the clock is behind keeps its stamp, and so expires early.
+- A record that is posted while the clock is behind keeps its stamp, and so expires early. `Unsent` tells
+  of that where it can.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -118,6 +119,7 @@ class ClockWatch:
             set_ms = by_ms - (self._suspended_s - before_s) * 1000
             if min(abs(by_ms), abs(set_ms)) > FUTURE_MS_MAX:
                 self._jumped(round(by_ms), now)
+                self._note_ended_posts(round(set_ms), now)
         return now
 
     async def run(self) -> None:
@@ -186,6 +188,13 @@ class ClockWatch:
             )
         self._cluster.clock_jumped(by_ms)
         self._pause.cancel()
+
+    def _note_ended_posts(self, set_ms: int, now: Now) -> None:
+        """Tell `Unsent` of a correction, unless all members have shared the old time and so had the posts."""
+        engine = self._cluster.engine
+        has_met_all = all(machine.was_met(now.s) for machine in engine.machines.others())
+        if not has_met_all and self._cluster.clock_disputes.expects_correction(now):
+            engine.unsent.clock_corrected(now.wall_ms - set_ms, now.wall_ms)
 
     def _count_ahead(self, now: Now) -> int:
         return len(self._store.window(key_bound(now.wall_ms + FAR_AHEAD_MS), b"\xff"))

@@ -14,6 +14,8 @@ from tests.sim.wire import Dial
 class ClockHost(HouseHost):
     """`disks` has, for each machine, its saved time and all records that it has stored, by id."""
 
+    slept_s = 0.0  # the suspends that the kernel knows of, unlike the pause of a virtual machine
+
     def __init__(self, disks, *arguments):
         self.clock_disputes = None
         super().__init__(*arguments)
@@ -22,7 +24,14 @@ class ClockHost(HouseHost):
         self.clock_disputes = ClockDisputes(engine.membership.peers, engine.machines.addresses, self.now().s)
         self.clock_disputes.saved_ms = self._disk.saved_ms
         self.watch = ClockWatch(
-            self.now, self.store, self.admission, self, self.bus, self.ttl_ms, lambda id: None, lambda: 0.0
+            self.now,
+            self.store,
+            self.admission,
+            self,
+            self.bus,
+            self.ttl_ms,
+            lambda id: None,
+            lambda: self.slept_s,
         )
         self.admission.clock_error = self.watch.error_at
         self._check_clock()
