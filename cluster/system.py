@@ -107,6 +107,8 @@ def join_group(receiver: socket.socket, spare: socket.socket, membership: bytes)
     try:
         receiver.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
     except OSError as error:
+        if error.errno == errno.EADDRINUSE:  # It has joined through another address of this device.
+            return
         if error.errno != errno.ENOBUFS:
             raise
         # Linux allows a socket 20 memberships, and a host of containers has more interfaces. So another

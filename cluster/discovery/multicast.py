@@ -21,9 +21,15 @@ LOOPBACK_INTERFACE = "127.0.0.1"
 # Read per turn, so that a flood cannot block the event loop.
 DRAIN_DATAGRAMS = 64
 
+# Each costs a socket and a beacon, and a load balancer can put thousands of addresses on one device.
+DEVICE_ADDRESSES_MAX = 4
+
 
 def _ipv4_addresses() -> list[str]:
-    return [str(ip.ip) for adapter in ifaddr.get_adapters() for ip in adapter.ips if ip.is_IPv4]
+    addresses: list[str] = []
+    for adapter in ifaddr.get_adapters():
+        addresses += [str(ip.ip) for ip in adapter.ips if ip.is_IPv4][:DEVICE_ADDRESSES_MAX]
+    return addresses
 
 
 def own_addresses() -> list[str]:
@@ -142,8 +148,10 @@ class Discovery:
         except OSError as error:  # too many open files
             _log.debug("cannot list the network interfaces", error=str(error))
             return
-        for interface in set(self._senders) - set(there):
-            self._leave(receiver, interface)
+        if set(self._senders) - set(there):
+            # The addresses of a device share one membership, which may end with the address that has gone.
+            for interface in list(self._senders):
+                self._leave(receiver, interface)
         for interface in there:
             if interface not in self._senders:
                 self._join(receiver, interface)

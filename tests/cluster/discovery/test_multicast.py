@@ -136,3 +136,22 @@ def test_beacons_pass_after_a_device_is_created_anew_with_the_same_address():
     call = "trio.run(t.hear_own_beacon_on_new_devices, 25)"
     program = f"import trio, tests.cluster.discovery.test_multicast as t; {call}"
     subprocess.run(["unshare", "--net", sys.executable, "-c", program], cwd=ROOT, check=True)
+
+
+async def test_a_second_address_of_a_device_is_announced_and_outlasts_the_first():
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
+        free.bind((GROUP, 0))
+        port = free.getsockname()[1]
+    there = ["127.0.0.1", "127.0.0.2"]
+    codec = BeaconCodec([open_beacon_key("c")])
+    discovery = Discovery(GROUP, port, lan=True, codec=codec, addresses=lambda: there)
+    send, receive = trio.open_memory_channel(100)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(discovery.run, lambda _, source: send.send_nowait(source))
+        while there:
+            discovery.announce(Beacon(bytes(16), 7946, 1))
+            assert discovery.interfaces == there
+            with trio.fail_after(30):
+                assert sorted([await receive.receive() for _ in there]) == there
+            del there[0]
+        nursery.cancel_scope.cancel()
