@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from cluster.address import parse_address
+from cluster.address import is_ip, parse_address
 from cluster.keys.cluster_key import KEY_PREFIX, TEXT_CHARACTERS, ClusterKey, KeyTextError, parse_cluster_keys
 
 INVITATION_S_MAX = 600
@@ -75,9 +75,12 @@ def parse_invitation(pasted: str) -> Invitation:
 def is_invitation_address(text: str) -> bool:
     """Whether `text` is a `host:port` that is safe in a shell."""
     try:
-        return parse_address(text)[1] > 0 and bool(re.fullmatch(r"[\w.:\[\]-]{1,260}", text, re.ASCII))
+        host, port = parse_address(text)
     except ValueError:
         return False
+    if "%" in host and not is_ip(host):  # Only an IPv6 address has a zone.
+        return False
+    return port > 0 and bool(re.fullmatch(r"[\w.:%\[\]-]{1,260}", text, re.ASCII))
 
 
 @dataclass(slots=True)

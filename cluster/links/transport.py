@@ -133,7 +133,9 @@ async def resolve(address: str) -> list[str]:
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", "") or error
         raise LinkError(f"cannot look up {address!r}: {reason}") from error
-    return list(dict.fromkeys(format_address(str(a[4][0]), port) for a in found))
+    # `getaddrinfo` leaves out the zone, without which a link-local IPv6 address cannot be dialled.
+    _, percent, zone = host.partition("%")
+    return list(dict.fromkeys(format_address(f"{a[4][0]}{percent}{zone}", port) for a in found))
 
 
 def remote_host(stream: trio.SocketStream) -> str:

@@ -3,6 +3,8 @@
 import pytest
 
 from cluster.address import counted_address, format_address, parse_address
+from cluster.keys.invitation import is_invitation_address
+from cluster.links.transport import resolve
 
 
 @pytest.mark.parametrize(
@@ -65,3 +67,10 @@ def test_a_host_is_counted_once_however_many_addresses_it_has(address: str, coun
     link-local addresses count one by one.
     """
     assert counted_address(address) == counted
+
+
+async def test_an_ipv6_address_keeps_its_zone():
+    assert await resolve("[fe80::a%1]:7946") == ["[fe80::a%1]:7946"]
+    assert is_invitation_address("[fe80::a%eth0.7]:7946")
+    for text in ("%PATH%:7946", "10.0.0.1%eth0:7946", "[fe80::a%]:7946", "[fe80::a%$x]:7946"):
+        assert not is_invitation_address(text)
