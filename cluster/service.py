@@ -60,7 +60,15 @@ from cluster.protocol.messages import (
 from cluster.protocol.replica import Replica
 from cluster.quorum import QuorumQueries
 from cluster.registry.service import Registry
-from cluster.status import ClusterStatus, LinksView, known_addresses, lost_names, peer_views
+from cluster.status import (
+    ClusterStatus,
+    LinksView,
+    PeerView,
+    known_addresses,
+    lost_names,
+    peer_views,
+    unknown_callers,
+)
 from cluster.sync.negentropy import fingerprint
 from cluster.tokens.service import Tokens
 from eventbus import EventBus, PeerDown, PeerUp
@@ -159,7 +167,9 @@ class ClusterService:
         return self.engine.ready
 
     def status(self) -> ClusterStatus:
-        engine, keys = self.engine, {peer: link.key for peer, link in self.links.items()}
+        engine = self.engine
+        keys = [link.key for link in self.links.values()]
+        peers = self.peers()
         agree = all(p.in_sync is not False for p in engine.membership.peers.values())
         own_key = self.security.fingerprint
         totals = engine.totals() | {
@@ -175,13 +185,20 @@ class ClusterService:
             heard_in_vain=engine.membership.candidates.heard_in_vain(self._clock()),
             in_sync=agree and engine.session_peer is None,
             gaps=engine.gaps,
-            peers=peer_views(engine, keys, self._connector.refusals, self._clock()),
-            links=LinksView(own_key, self.security.accepted, len(keys), list(keys.values()).count(own_key)),
+            peers=peers,
+            links=LinksView(own_key, self.security.accepted, len(keys), keys.count(own_key)),
             announced_on=self.discovery.interfaces,
             other_clusters=self._other_clusters.addresses(self._clock().s),
             totals=totals,
             optional_joins=sorted(engine.membership.candidates.optional),
+            unknown_callers=unknown_callers(engine, peers),
         )
+
+    def peers(self, *, with_lapsed: bool = False) -> list[PeerView]:
+        """Return the other nodes. `with_lapsed` adds old refusals, whose addresses a user may still name."""
+        now = self._clock()
+        keys = {peer: link.key for peer, link in self.links.items()}
+        return peer_views(self.engine, keys, self._connector.refusals(now.s, with_lapsed=with_lapsed), now)
 
     def linked(self) -> list[LinkedPeer]:
         """Return the peers that are linked now, sorted by name."""
@@ -209,9 +226,9 @@ class ClusterService:
 
     def forget_departed(self, key: str) -> None:
         """Make all nodes drop a stopped or lost node, by name, address or id. `--join` values stay."""
-        for view in self.status().peers:
+        for view in self.peers(with_lapsed=True):
             if view.is_called(key):
-                self._connector.refusals.pop(view.address, None)
+                self._connector.forget_refusal(view.address)
                 self.on_forget(view.address)
         self.feed(io.Forget(key))
 

@@ -1,6 +1,6 @@
 """The cluster as users see it. Code outside `cluster` reads these views, never the engine's state."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from cluster.engine.engine import Engine
@@ -87,6 +87,7 @@ class ClusterStatus:
     other_clusters: list[str]  # the address of one node of each other cluster on this network
     totals: dict[str, int | float]  # counters since the start, and amounts of data that wait now
     optional_joins: list[str] = field(default_factory=list[str])  # `--join` values that nothing waits for
+    unknown_callers: list[str] = field(default_factory=list[str])
 
 
 def known_addresses(engine: Engine) -> list[str]:
@@ -107,6 +108,16 @@ def lost_names(engine: Engine) -> list[str]:
     missing = (m for m in engine.machines.others() if not m.is_present and not (m.known and m.known.stopped))
     unlisted = [m.value.name for m in missing if bytes.fromhex(m.node) not in engine.roster.departed]
     return sorted(engine.roster.lost + unlisted)
+
+
+def unknown_callers(engine: Engine, views: Iterable[PeerView]) -> list[str]:
+    """Return the addresses that were refused for their key, and that this node neither knows nor seeks.
+
+    Such a caller is a removed machine, a stranger, or a node without a disk that has missed a new key.
+    Anybody can be one, so it is worth a warning, but must fail nothing.
+    """
+    nameless = [view.address for view in views if view.code == "key" and not view.id]
+    return [address for address in nameless if not engine.membership.candidates.is_trusted(address)]
 
 
 def peer_views(

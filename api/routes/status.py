@@ -168,7 +168,8 @@ class PeersView(msgspec.Struct, frozen=True):
     nodes of this cluster that announce themselves and cannot be reached, each with the error. `former_names`
     has the names of ids that are no longer in `peers`, but may be a record's `source`: a node gets a new id
     when it restarts. `optional_joins` has the `--join` values that the node dials but does not wait for,
-    because they have led to a member or were forgotten."""
+    because they have led to a member or were forgotten. `unknown_callers` has the addresses in `peers` that
+    have another key and belong to no known node; nothing waits for them either."""
 
     links: str
     peers: list[PeerView]
@@ -177,6 +178,7 @@ class PeersView(msgspec.Struct, frozen=True):
     isolated: bool = False
     former_names: dict[str, str] = {}
     optional_joins: list[str] = []
+    unknown_callers: list[str] = []
 
 
 class ForgottenView(msgspec.Struct, frozen=True):
@@ -286,6 +288,7 @@ def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
             isolated=status.isolated,
             former_names=former,
             optional_joins=status.optional_joins,
+            unknown_callers=status.unknown_callers,
         )
         return json_response(shown, _HEADERS)
 
@@ -312,7 +315,7 @@ def _add_peer_routes(routes: Blueprint, feeds: Feeds) -> None:
 
 
 def _forget(node: Core, key: str, *, has_old_disk: bool) -> list[PeerView]:
-    peers, shown = node.cluster.status().peers, repr(key[:80])
+    peers, shown = node.cluster.peers(with_lapsed=True), repr(key[:80])
     named = [p for p in peers if p.is_called(key)]
     departed = [p for p in named if p.state in ("stopped", "lost")]
     if not departed and has_old_disk:
@@ -323,7 +326,7 @@ def _forget(node: Core, key: str, *, has_old_disk: bool) -> list[PeerView]:
     if not departed:
         raise Problem("not-found", f"this node knows no node {shown}; `dayfly peers` lists the names")
     node.cluster.forget_departed(key)
-    left = node.cluster.status().peers
+    left = node.cluster.peers(with_lapsed=True)
     if all(p in left for p in departed):
         raise Problem("cannot-forget", f"--join names {shown}; remove it there and restart this node")
     return departed

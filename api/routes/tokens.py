@@ -106,7 +106,13 @@ def _token_view(entry: Entry, node: Core) -> TokenView:
 
 def _confirmation_view(c: Confirmation) -> ConfirmationView:
     return ConfirmationView(
-        list(c.confirmed), list(c.unconfirmed), list(c.unable), list(c.open), c.saved, list(c.old_disks)
+        list(c.confirmed),
+        list(c.unconfirmed),
+        list(c.unable),
+        list(c.open),
+        c.saved,
+        list(c.old_disks),
+        list(c.unknown_callers),
     )
 
 

@@ -30,6 +30,8 @@ _log = Logger("dayfly.cluster")
 HANDSHAKE_RTTS = 4
 
 REFUSALS_MAX = 64
+# A node that wants a link dials at least every 30 s, so a refusal that is not renewed by then is over.
+REFUSAL_S = 120.0
 
 # Pings and urgent records can overtake only what waits in the outbox, so the kernel may hold little that it
 # has not sent. trio sets the same limit, but only if Python has the constant.
@@ -67,8 +69,20 @@ class Connector:
         self._outbound = Slots()
         self.refused_total = 0
         self.on_clock_refusal: Callable[[str, Refused, bool], None] = lambda *_: None
-        self.refusals: LRUCache[str, tuple[str, str]] = LRUCache(REFUSALS_MAX)  # (code, reason) by address
+        # By address: the code, the reason, and when it lapses.
+        self._refusals: LRUCache[str, tuple[str, str, float]] = LRUCache(REFUSALS_MAX)
         self._logged = LogLimit(REFUSALS_MAX)
+
+    def refusals(self, now_s: float, *, with_lapsed: bool) -> dict[str, tuple[str, str]]:
+        """Return the code and the reason of each address's latest refusal."""
+        return {
+            address: (code, reason)
+            for address, (code, reason, until_s) in self._refusals.items()
+            if with_lapsed or now_s < until_s
+        }
+
+    def forget_refusal(self, address: str) -> None:
+        self._refusals.pop(address, None)
 
     async def dial(
         self,
@@ -180,8 +194,8 @@ class Connector:
             return self._refused(address, refused, ours)
         if not dialled:
             address = format_address(address, theirs.port)
-        self.refusals.pop(address, None)
-        self.refusals.pop(host, None)  # noted without a port if the peer was refused before its hello
+        self.forget_refusal(address)
+        self.forget_refusal(host)  # noted without a port if the peer was refused before its hello
         tune(stream.socket, IPPROTO_TCP, "TCP_NOTSENT_LOWAT", UNSENT_BYTES_MAX)
         return Link(
             connection,
@@ -203,7 +217,7 @@ class Connector:
             return DialFailed(address, refused.reason, refused.node_id)
         if refused.code in ("failed", "full"):
             return DialFailed(address, refused.reason)
-        self.refusals[address] = refused.code, refused.reason
+        self._refusals[address] = refused.code, refused.reason, trio.current_time() + REFUSAL_S
         if self._logged.allows(trio.current_time(), (address, refused.code)):
             _log.warning("link refused", address=address, code=refused.code, reason=refused.reason)
         may_be_starting = refused.theirs is None or STARTING_FEATURE in refused.theirs.features

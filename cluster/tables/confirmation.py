@@ -26,6 +26,7 @@ class Confirmation:
         has_disk: whether any node that answered has a data directory.
         count: how many entries were changed.
         old_disks: these have replaced a data directory, which lacks the change if it still exists.
+        unknown_callers: the addresses with another key that were not waited for.
     """
 
     confirmed: tuple[str, ...] = ()
@@ -36,6 +37,7 @@ class Confirmation:
     has_disk: bool = False
     count: int = 0
     old_disks: tuple[str, ...] = ()
+    unknown_callers: tuple[str, ...] = ()
 
 
 def is_complete(answers: Mapping[bytes, Answer], views: Sequence[PeerView], old: set[str]) -> bool:

@@ -17,7 +17,7 @@ from cluster.engine.engine import Engine
 from cluster.protocol import engine_io as io
 from cluster.protocol.table_messages import RegistryPoll, TokenPoll
 from cluster.saving import Saver
-from cluster.status import PeerView
+from cluster.status import PeerView, unknown_callers
 from cluster.tables.confirmation import Confirmation, is_complete, summarise
 from cluster.tables.exchange import Exchange
 from cluster.tables.polls import NOT_SAVED, Answer
@@ -122,8 +122,12 @@ class TableService(ABC, Generic[E]):
             self._engine.isolated or self._engine.may_miss_nodes or (self._running and not self.is_ready)
         )
         gone = self._engine.members.gone if self._engine.liveness.uses_facts else ()
-        found = summarise(self._answers(numbers), *self._nodes(), cut_off=cut_off, count=count, gone=gone)
-        return replace(found, old_disks=tuple(sorted(self._engine.machines.old_disks().values())))
+        views, old = self._nodes()
+        callers = unknown_callers(self._engine, views)
+        views = [view for view in views if view.id or view.address not in callers]
+        found = summarise(self._answers(numbers), views, old, cut_off=cut_off, count=count, gone=gone)
+        old_disks = sorted(self._engine.machines.old_disks().values())
+        return replace(found, old_disks=tuple(old_disks), unknown_callers=tuple(callers))
 
     def _nodes(self) -> tuple[list[PeerView], set[str]]:
         views = [self._own_view, *self._peers()]

@@ -93,10 +93,11 @@ class Members:
         addresses = self._addresses(request.addresses)
         peers = self._node.cluster.status().peers
         removed = self._with_addresses(request.remove, path)
+        seen = self._node.cluster.peers(with_lapsed=True)
         for name in request.remove:
             if name == self._node.name:
                 raise InviteError(f"{name} is this node; run the command on a machine that stays")
-            if name not in _removed(path) and not any(peer.is_called(name) for peer in peers):
+            if name not in _removed(path) and not any(peer.is_called(name) for peer in seen):
                 known = ", ".join(peer.name or peer.address for peer in peers) or "none"
                 raise InviteError(
                     f"no peer is called {name!r} (known: {known}); if it is long gone, leave out its name"

@@ -174,6 +174,11 @@ def revoke(name: str, wanted: str, as_json: bool) -> None:
     _name(confirmation.unconfirmed, "not confirmed by {}; the token may work there until they have linked")
     if confirmation.unconfirmed:
         _say(FORGET_HINT)
+    _name(
+        confirmation.unknown_callers,
+        "refused for another cluster key: {}; the token may still work there. "
+        "If a node of yours has missed the new key: dayfly invite --rekey",
+    )
     for machine in confirmation.old_disks:
         _say(old_disk_warning(machine, "accepts the token if it is started out of reach of the cluster"))
     _name(confirmation.unable, "unable to check tokens, because the release is too old: {}; upgrade")

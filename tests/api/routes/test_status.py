@@ -107,6 +107,7 @@ def test_a_node_alone_has_no_peers(node: NodeProcess) -> None:
         "former_names": {},
         "links": "open",
         "optional_joins": [],
+        "unknown_callers": [],
         "peers": [],
         "other_clusters": [],
         "heard_in_vain": {},
