@@ -30,6 +30,7 @@ class Peer(msgspec.Struct):
     access: NodeAccess | None = None
     member: str = ""
     down_after_s: float | None = None
+    version: str = ""
 
     @property
     def departed(self) -> bool:
@@ -59,6 +60,7 @@ class Peers(msgspec.Struct):
     heard_in_vain: dict[str, str] = {}
     isolated: bool = False
     optional_joins: list[str] = []
+    unknown_callers: list[str] = []
 
 
 def anonymous_rights(prefixes: Mapping[str, Collection[str]]) -> list[str]:
@@ -82,6 +84,16 @@ def open_peers(peers: Collection[Peer]) -> list[str]:
 def unknown_peers(peers: Collection[Peer]) -> str:
     names = [peer.name for peer in peers if not peer.departed and peer.access is None]
     return f"it is not known who can read and post on {', '.join(names)}" if names else ""
+
+
+def other_releases(peers: Collection[Peer], own: str) -> str:
+    """Name the running nodes whose release is known and is not `own`. Return "" if there are none."""
+    names: dict[str, list[str]] = {}
+    for peer in peers:
+        if not peer.departed and peer.version not in ("", own):
+            names.setdefault(peer.version, []).append(peer.name)
+    others = "; ".join(f"{version} on {listed(on)}" for version, on in names.items())
+    return f"the releases differ: {own} on this node; {others}" if others else ""
 
 
 def undialable(errors: Mapping[str, str]) -> str:

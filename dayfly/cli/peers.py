@@ -7,7 +7,15 @@ import click
 import msgspec
 
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
-from dayfly.cli.peer_words import FORGET_HINT, Peer, Peers, open_peers, undialable, unknown_peers
+from dayfly.cli.peer_words import (
+    FORGET_HINT,
+    Peer,
+    Peers,
+    open_peers,
+    other_releases,
+    undialable,
+    unknown_peers,
+)
 from dayfly.cli.reach_words import ISOLATED
 from dayfly.cli.table import print_table, wrapped
 from node.client import Client
@@ -23,6 +31,10 @@ class _PeersAsSent(msgspec.Struct):
     """
 
     peers: list[object]
+
+
+class _Release(msgspec.Struct):
+    version: str
 
 
 class _Forgotten(msgspec.Struct):
@@ -59,11 +71,19 @@ def peers(client: Client, as_json: bool) -> None:
     if found.heard_in_vain:
         click.echo(wrapped(undialable(found.heard_in_vain)))
     click.echo(f"links: {plain(found.links)}")
-    for sentence in filter(None, [*open_peers(found.peers), unknown_peers(found.peers)]):
+    releases = _releases(client, found.peers)
+    for sentence in filter(None, [releases, *open_peers(found.peers), unknown_peers(found.peers)]):
         click.echo(wrapped(sentence))
     if found.other_clusters:
         others = ", ".join(found.other_clusters)
         click.echo(wrapped(f"other clusters here: {others} (another --key-file or --cluster)"))
+
+
+def _releases(client: Client, others: list[Peer]) -> str:
+    if not any(peer.version for peer in others):
+        return ""
+    with client.ask("GET", "/v1/node") as response:
+        return other_releases(others, response.decode(_Release).version)
 
 
 def _row(p: Peer, has_members: bool) -> list[str]:

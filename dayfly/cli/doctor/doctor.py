@@ -143,6 +143,7 @@ def _ask(client: Client, url: str) -> Responses:
                 other_clusters=peers.other_clusters,
                 heard_in_vain=peers.heard_in_vain,
                 optional_joins=peers.optional_joins,
+                unknown_callers=peers.unknown_callers,
             )
         why = "other JSON"
     except msgspec.ValidationError as error:

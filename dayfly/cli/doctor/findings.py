@@ -4,29 +4,23 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from math import inf
 
-from cluster.address import is_loopback
+from cluster.address import is_ip, is_loopback, parse_address
 from dayfly.cli.doctor.access import access_findings
 from dayfly.cli.doctor.certificate import certificate_findings
+from dayfly.cli.doctor.contents import content_findings
 from dayfly.cli.doctor.finding import Finding, Level
 from dayfly.cli.doctor.members import member_findings
 from dayfly.cli.doctor.node_state import NodeState
-from dayfly.cli.peer_words import Peer, undialable
+from dayfly.cli.peer_words import Peer, other_releases, undialable
 from dayfly.cli.reach_words import ISOLATED, listed
-from dayfly.cli.table import byte_size
 from node.apps.alerts.members.monitor import STOPPED_FACTOR
+from node.apps.alerts.status.clocks import CLOCK_RISK
 from node.process.terminal import EXIT_UNREACHABLE
-from node.replication.capacity import is_store_full
 from node.schema.backlog import BEHIND_FIX, describe_backlog
-from node.schema.files import FilesView, TargetView
-from node.schema.media import MediaView
-from node.schema.node import UpstreamStatistics
 from node.system import shell_line
 
 # Doctor warns if a peer's clock differs from the node's by more than this. At 60 s, nodes refuse to link.
 CLOCK_WARN_MS = 5_000
-
-# A store counts as nearly full from this share of its capacity on.
-FULL_WARN = 0.9
 
 # The limits for event loop lag. People notice a lag of `LAG_WARN_MS`, and after 4 s peers suspect the node.
 LAG_WARN_MS, LAG_BAD_MS = 250.0, 2_000.0
@@ -43,8 +37,8 @@ _SAME_KEY = "start both nodes with the same --key-file"
 FIXES = {
     "cluster": "start both nodes with the same --cluster, or remove the --join that connects them",
     "rules": "start all nodes with the same --ttl and the same --validator",
-    "clock": _SET_CLOCK,
-    "certificate": _SET_CLOCK,
+    "clock": f"{_SET_CLOCK}; {CLOCK_RISK}",
+    "certificate": f"{_SET_CLOCK}; {CLOCK_RISK}",
     "version": "install the same version of dayfly on both machines",
     "key": f"{_SAME_KEY}, unless one was removed; after `dayfly rekey`, see `dayfly invite --rekey`",
     "open": _SAME_KEY,
@@ -78,8 +72,8 @@ class Responses:
     Attributes:
         error: why there is no `node`.
         node: `/v1/node`.
-        peers, other_clusters, optional_joins, heard_in_vain: from `/v1/peers`. The last maps addresses from
-            beacons to their dial errors.
+        peers, other_clusters, optional_joins, unknown_callers, heard_in_vain: from `/v1/peers`. The last maps
+            addresses from beacons to their dial errors.
         health, ready: the status of `/healthz` and `/readyz`.
         refused: the error code, if the node refused the request.
     """
@@ -93,6 +87,7 @@ class Responses:
     other_clusters: list[str] = field(default_factory=list[str])
     heard_in_vain: dict[str, str] = field(default_factory=dict[str, str])
     optional_joins: list[str] = field(default_factory=list[str])
+    unknown_callers: list[str] = field(default_factory=list[str])
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,18 +154,7 @@ def findings(facts: Facts) -> Iterator[Finding]:
         yield from access_findings(node, facts.responses.peers, facts.url, open_meant=facts.open_meant)
         if facts.certificate is not None:
             yield from certificate_findings(facts.certificate, facts.addresses, node.wall_ms)
-        yield _store(node)
-        if shortage := node.memory_shortage:
-            yield Finding("memory", "warning", shortage.found, shortage.fix)
-        yield _journal(node)
-        if node.files is not None:
-            yield from _files(node.files)
-            yield from _file_barriers(node.files)
-        yield from map(_target, node.targets)
-        if node.media is not None:
-            yield from _videos(node.media)
-        if upstream := node.clients.upstream:
-            yield _upstream(upstream)
+        yield from content_findings(node)
         yield _lag(node)
 
 
@@ -185,6 +169,9 @@ def _node(facts: Facts, node: NodeState) -> Iterator[Finding]:
     if node.version != facts.version:
         found = f"the node runs version {node.version}, but version {facts.version} is installed"
         yield Finding("version", "warning", found, "restart the node")
+    if found := other_releases(facts.responses.peers, node.version):
+        fix = "upgrade the older nodes; only neighbouring releases are sure to work together"
+        yield Finding("version", "warning", found, fix)
     its_settings = {"cluster": node.cluster, "ttl": f"{node.limits.ttl_ms} ms"}
     for name, here in facts.settings.items():
         if here != its_settings[name]:
@@ -249,13 +236,28 @@ def _multicast(facts: Facts, node: NodeState | None) -> Iterator[Finding]:
             fix = "connect to a network with IPv4, or name another node with --join"
             yield Finding("multicast", "warning", found, fix)
         return
+    elif facts.lan and node is not None and not _knows_of_another_machine(facts.responses, node):
+        found = "no other machine is heard: none runs a node, or the network drops multicast"
+        yield Finding("multicast", "warning", found, "if another node runs, name it with --join HOST:PORT")
+    elif facts.lan:  # The test beacon came back through the kernel, so it says nothing about the network.
+        found = f"this machine lets multicast pass on {', '.join(facts.heard_on)}; the network is not tested"
+        yield Finding("multicast", "good", found)
     else:
         yield Finding("multicast", "good", f"multicast works on {', '.join(facts.heard_on)}")
     if node is not None and node.announced_on:
-        found = f"other nodes can find this one on {', '.join(node.announced_on)}, at {node.peer}"
+        found = f"this node announces itself on {', '.join(node.announced_on)}, at {node.peer}"
         yield Finding("announced", "good", found)
     elif node is not None:
         yield Finding("announced", "warning", "other nodes cannot find this one by multicast", fix)
+
+
+def _knows_of_another_machine(responses: Responses, node: NodeState) -> bool:
+    """Return whether the node is linked with, has refused or hears a node that is not on its machine."""
+    addresses = [peer.address for peer in responses.peers if peer.code or not peer.departed]
+    addresses += [*responses.heard_in_vain, *responses.other_clusters]
+    # A refused caller has no port, and a node that is reached through others has no address.
+    hosts = [each if is_ip(each) else parse_address(each)[0] for each in addresses if each]
+    return any(not is_loopback(host) and host not in node.announced_on for host in hosts)
 
 
 def _joins(facts: Facts) -> Iterator[Finding]:
@@ -312,6 +314,13 @@ def _peers(facts: Facts, node: NodeState) -> Iterator[Finding]:
             yield Finding("peer", "bad", peer.departure, fix)
         elif peer.state == "stopped":
             yield Finding("peer", "good", peer.departure)
+        elif not peer.name and peer.address in facts.responses.unknown_callers:
+            fix = (
+                "a removed machine or a stranger needs nothing; give a node of yours the same --key-file,"
+                " or after `dayfly rekey` a line from `dayfly invite --rekey`"
+            )
+            found = f"an unknown node at {peer.address} was refused, because it has another cluster key"
+            yield Finding("key", "warning", found, fix)
         elif peer.state == "lost" and peer.code:
             yield Finding(
                 peer.code, "bad", peer.departure, FIXES.get(peer.code, "read the logs of both nodes")
@@ -389,123 +398,6 @@ def _links(facts: Facts, node: NodeState) -> Finding:
     if "protected" in (node.access.reading, node.access.writing):
         return Finding("links", "bad", f"{found}, without a token", fix)
     return Finding("links", "warning", found, fix)
-
-
-def _store(node: NodeState) -> Finding:
-    limits = node.limits
-    records = node.records + node.withdrawals
-    records_max = limits.records_max
-    size = node.bytes
-    size_max = limits.bytes_max
-    found = f"{records} of {records_max} records, {size / 2**20:.1f} of {size_max / 2**20:.0f} MiB"
-    fix = "start the node with a larger --records-max or --bytes-max, or wait until records expire"
-    if is_store_full(records, records_max, size, size_max):
-        return Finding("store", "bad", f"full: {found}; the node refuses new records", fix)
-    if max(records / records_max, size / size_max) >= FULL_WARN:
-        return Finding("store", "warning", f"nearly full: {found}", fix)
-    return Finding("store", "good", found)
-
-
-def _journal(node: NodeState) -> Finding:
-    journal = node.journal
-    if journal is None:
-        return Finding("journal", "good", "there is no data directory: records are kept in memory only")
-    if journal.trouble:
-        fix = f"free space on the disk of {journal.path}, or repair it"
-        return Finding("journal", "bad", journal.trouble, fix)
-    if journal.read_error:
-        fix = "check the disk, then restart the node, which repairs the journal"
-        return Finding("journal", "bad", journal.read_error, fix)
-    if journal.lacks_records:
-        found = f"saved records may be missing, because {journal.path} was damaged"
-        fix = "check the disk; start a node that has the records, or run: dayfly doctor --dismiss-damage"
-        return Finding("journal", "warning", found, fix)
-    if journal.damaged:
-        found = f"records that were found damaged in {journal.path} since the start: {journal.damaged}"
-        return Finding("journal", "warning", found, "check the disk; the node asks its peers for the records")
-    if aside := journal.set_aside:
-        found = f"saved records may be missing: the journal was damaged at the last start, and is now {aside}"
-        fix = f"check the disk, then delete {aside} and, if it exists, {aside}-wal"
-        return Finding("journal", "warning", found, fix)
-    return Finding("journal", "good", f"records are saved in {journal.path}; {journal.waiting} still wait")
-
-
-def _files(files: FilesView) -> Iterator[Finding]:
-    if files.disk_shortage:
-        fix = "delete what other programs have put on the node's disk, or retract files"
-        yield Finding("disk", "warning", files.disk_shortage, fix)
-    if files.trouble:
-        found = f"the node keeps no files: {files.trouble}"
-        yield Finding("files", "warning", found, "give the node a folder, or start it with --files off")
-        return
-    if files.mode == "off":
-        yield Finding("files", "good", "the node keeps no files, as --files off says")
-        return
-    states = files.states
-    keeps_all = files.mode == "all"
-    count = sum(states.values())
-    used = f"{byte_size(files.bytes)} of {byte_size(files.bytes_max)}"
-    found = f"{states.get('complete', 0)} of {count} files are here, {used}"
-    fix = "start the node with a larger --files-max, free space on its disk, or retract files"
-    if left_out := states.get("no-room"):
-        yield Finding("files", "warning", f"no room for {left_out} of {count} files; {used} are used", fix)
-    elif keeps_all and files.bytes >= FULL_WARN * files.bytes_max:  # an on-demand node makes room by evicting
-        yield Finding("files", "warning", f"nearly full: {found}", fix)
-    else:
-        yield Finding("files", "good", found if keeps_all else f"{found}; others are fetched on demand")
-    if files.no_source and not any(each.state == "off" for each in files.barriers):
-        found = f"parts of {files.no_source} of {count} files are on no connected node"
-        yield Finding("files", "warning", found, "start the node that has them, or send the files again")
-    if damaged := files.totals.get("damaged_chunks"):
-        yield Finding("files", "warning", f"damaged chunks on the disk: {damaged}", "check the disk")
-
-
-def _file_barriers(files: FilesView) -> Iterator[Finding]:
-    for barrier in files.barriers:
-        name = barrier.name
-        behind = ", ".join(barrier.behind)
-        if barrier.state == "off":
-            found = f"{name} keeps no files, so none get through it to or from {behind}"
-            if files.no_source:
-                found += f"; {files.no_source} files have no source here"
-            fix = f"start {name} with --files on-demand or --data-dir, or link the nodes directly"
-        else:
-            found = f"{name} has no room for {barrier.files} of the files, so they do not reach {behind}"
-            fix = f"start {name} with a larger --files-max, or free space on its disk"
-        yield Finding("files", "warning", found, fix)
-
-
-def _target(latest: TargetView) -> Finding:
-    found = f"{latest.target}: {latest.message}"
-    if latest.status in (0, 200):
-        return Finding("target", "good", found)
-    return Finding("target", "warning", found, "check this server and --target, then send the file again")
-
-
-def _upstream(counts: UpstreamStatistics) -> Finding:
-    found = f"{counts.url} took {counts.sent} poll requests"
-    lost = counts.failed + counts.dropped
-    if counts.error:
-        fix = "check --ntfy-upstream, --ntfy-upstream-token and that server's rate limit"
-        return Finding("upstream", "warning", f"{counts.url} wakes no iPhones: {counts.error}", fix)
-    if lost:
-        fix = "look for the cause in the node's log; iPhones show these messages when the app is opened"
-        return Finding("upstream", "warning", f"{found}, and {lost} were lost since the start", fix)
-    return Finding("upstream", "good", found)
-
-
-def _videos(media: MediaView) -> Iterator[Finding]:
-    states = media.states
-    found = f"this node takes no jobs: {media.trouble}"
-    if not media.trouble:
-        yield Finding("videos", "good", f"this node encodes with {media.ffmpeg}")
-    elif states.get("waiting") and not states.get("encoding"):
-        yield Finding("videos", "warning", f"videos wait, and {found}", "let this node or another one encode")
-    else:  # most nodes need no encoder
-        yield Finding("videos", "good", found)
-    if dead := states.get("dead"):
-        found = f"{dead} of {sum(states.values())} videos could not be encoded"
-        yield Finding("videos", "warning", found, "see the reasons with: dayfly jobs --state dead")
 
 
 def _lag(node: NodeState) -> Finding:

@@ -4,13 +4,15 @@ from dataclasses import replace
 
 import msgspec
 import pytest
+from click.testing import CliRunner
 
 from dayfly.cli import peers as commands
 from dayfly.cli.doctor.findings import Facts, Probe, Responses, exit_code, findings
 from dayfly.cli.doctor.node_state import NodeState
+from dayfly.cli.main import cli
 from dayfly.cli.peer_words import Peer
 from tests.api.nodes import lone_node
-from tests.dayfly.cli.fake_nodes import run
+from tests.dayfly.cli.fake_nodes import impostor, run
 
 DESK = {"name": "desk", "address": "192.168.100.20:7946", "state": "up", "error": "", "offset_ms": 0}
 DESK |= {"member": "d" * 16, "down_after_s": 30}
@@ -97,3 +99,56 @@ def test_a_node_without_the_fields_is_judged_only_against_the_settings(shown):
     assert faults(old) == []
     (found,) = faults(replace(old, watch_meant=True))
     assert "restart" in found.fix
+
+
+def test_doctor_warns_of_running_peers_with_another_release(shown):
+    same = DESK | {"name": "laptop", "version": shown["version"]}
+    stopped = NAS | {"state": "stopped", "left_s": 1, "version": "0.1.0"}
+    mixed = facts(shown, DESK | {"version": "0.2.0"}, same, stopped)
+    (warning,) = faults(mixed)
+    assert (warning.check, warning.level) == ("version", "warning")
+    assert warning.found == f"the releases differ: {shown['version']} on this node; 0.2.0 on desk"
+
+
+@pytest.mark.parametrize(("own", "is_shown"), [("0.9.0", False), ("0.10.0", True)])
+def test_peers_shows_releases_only_if_they_differ(monkeypatch, own, is_shown):
+    monkeypatch.setattr(commands, "wants_json", bool)
+    answers = {
+        "/v1/peers": {"peers": [DESK | {"version": "0.9.0"}], "links": "open"},
+        "/v1/node": {"version": own},
+    }
+    with impostor(lambda path: msgspec.json.encode(answers[path])) as (url, _):
+        result = CliRunner().invoke(cli, ["peers", "--node", url], env={"COLUMNS": "80"})
+    assert result.exit_code == 0
+    assert ("0.9.0 on desk" in result.stdout) == is_shown
+
+
+REFUSED = {"name": "", "address": "10.0.0.9", "state": "lost", "error": "", "offset_ms": None, "code": "key"}
+
+
+@pytest.mark.parametrize(("callers", "level"), [(["10.0.0.9"], "warning"), ([], "bad")])
+def test_another_key_is_only_a_warning_for_an_unknown_caller(shown, callers, level):
+    refused = facts(shown, DESK, REFUSED)
+    (found,) = faults(replace(refused, responses=replace(refused.responses, unknown_callers=callers)))
+    assert (found.check, found.level) == ("key", level)
+    assert "10.0.0.9" in found.found
+
+
+@pytest.mark.parametrize(
+    ("peers", "level"),
+    [
+        ([], "warning"),
+        ([NAS], "warning"),
+        ([DESK | {"address": "10.0.0.1:7947"}], "warning"),
+        ([DESK], "good"),
+        ([REFUSED], "good"),
+    ],
+)
+def test_the_own_beacon_is_no_sign_that_multicast_works(shown, peers, level):
+    on = ["127.0.0.1", "10.0.0.1"]
+    lan = facts(shown | {"announced_on": on}, *peers)
+    lan = replace(lan, lan=True, group="239.1.1.1:7", sent_on=on, heard_on=on)
+    (found,) = [f for f in findings(lan) if f.check == "multicast"]
+    assert found.level == level
+    assert "works" not in found.found
+    assert ("--join" in found.fix) == (level == "warning")

@@ -6,7 +6,8 @@ from cluster.membership.clock_disputes import DisputingMember
 from node.inputs.duration import rough_duration_text
 from node.schema.notify import WarningView
 
-_FIX = "compare `date` on both machines, and set the clock that is wrong"
+CLOCK_RISK = "a step forward by more than the TTL ends that node's records, so copy them first"
+_FIX = f"compare `date` on both machines, and set the clock that is wrong; {CLOCK_RISK}"
 
 
 def clock_warnings(members: Iterable[DisputingMember]) -> list[WarningView]:
