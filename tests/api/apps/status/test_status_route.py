@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from cluster.status import PeerView
-from dayfly.cli.doctor import findings
+from dayfly.cli.doctor import contents
 from dayfly.cli.doctor.node_state import NodeState
 from node.admission import PostedRecord
 from node.apps.alerts.checks.schedule import Schedule
@@ -175,7 +175,7 @@ async def test_missing_links_are_warnings(monkeypatch, changes, warning):
 async def test_status_and_doctor_call_the_same_store_full():
     async def verdicts():
         state = msgspec.convert(await it.get_json(ADMIN, "/v1/node"), NodeState)
-        return (await line(it))[1] == "pi refuses posts", findings._store(state).level == "bad"
+        return (await line(it))[1] == "pi refuses posts", contents._store(state).level == "bad"
 
     async with site(name="pi", bytes_max="2MiB") as it:
         for room, is_full in ((40_000, False), (20_000, True), (1000, True)):
