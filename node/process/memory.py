@@ -21,7 +21,7 @@ MIB = 2**20
 # without its text, and the index entries of a record that is only on the disk.
 NODE_BYTES = 100 * MIB
 RECORD_BYTES = 550
-INDEX_BYTES = 170
+INDEX_BYTES = 180
 
 
 class MemoryLimit(NamedTuple):
