@@ -145,6 +145,9 @@ def test_a_page_logs_in_and_its_event_source_outlives_a_restart(browser, tmp_pat
             page.evaluate(FOLLOW, ["followed", [node.url], token])
             page.evaluate(FOLLOW, ["refused", [node.url], "wrong"])
             page.evaluate(FOLLOW, ["latest", [node.url], token, {"prefix": ["a/before", "a/after"]}])
+            page.evaluate(FOLLOW, ["named", [node.url], token, {"names": "a/after0"}])
+            page.evaluate(FOLLOW, ["forbidden", [node.url], token, {"prefix": "a/", "names": "door"}])
+            page.wait_for_function("forbidden[0]?.includes('must be allowed')", polling=100)
             node.post_batch(["x"], "a/before", **login)
             wait_for(page, "a/before0", "sent", "framed", "followed", "latest")
             page.wait_for_function("refused[0]?.includes('401')", polling=100)
@@ -155,7 +158,7 @@ def test_a_page_logs_in_and_its_event_source_outlives_a_restart(browser, tmp_pat
             wait_for_port(node.port)
             assert node.ask("GET", "/v1/records", **login).status == 503
             node.wait_ready().post_batch(["x"], "a/after", **login)
-            wait_for(page, "a/after0", "sent", "followed", "latest")
+            wait_for(page, "a/after0", "sent", "followed", "latest", "named")
         assert token not in node.log.read_text()
         assert auth[:30] not in node.log.read_text()
 

@@ -48,6 +48,7 @@ EXCUSED = [
     (r"\S+ /$", 400, '"code":400(07|13|18|21|49)'),
     # One parameter excludes or replaces another.
     ("GET /v1/(records|files)", 400, "before"),
+    ("GET /v1/(records|stream)", 400, "must match both name and prefix"),
     ("POST /v1/records", 400, "belong into the JSON"),
     ("POST /v1/uploads", 400, "Upload-Length is ''"),
     # The values of Upload-Metadata must decode.
