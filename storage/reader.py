@@ -64,8 +64,8 @@ class StoreReader:
         """Return a slice of the records that `Candidates` describes.
 
         Args:
-            disk_prefixes: read from the disk only records that may have one of them, so none for (). Records
-                in memory are returned all the same. It excludes `backwards`, `prefixes` or `kinds`.
+            disk_prefixes: read from the disk only records whose id or name may have one of them, so none for
+                (). Records in memory come all the same. It excludes `backwards`, `prefixes` or `kinds`.
             names: a further condition, if any are given: the record belongs to one, or is a tombstone.
         """
         if names and isinstance(self._store, MemoryStore):

@@ -123,15 +123,13 @@ class Tables:
     def in_memory_or_under(
         self, prefixes: tuple[str, ...], seq: int, floor_ms: int
     ) -> Iterator[tuple[int, Entry]]:
-        """Yield the arrivals after `seq`, but skip evicted records that cannot have one of the prefixes."""
-        if seq >= self.evicted_seq or "" in prefixes:
+        """Yield the arrivals after `seq`, but skip evicted records that cannot have one of the prefixes.
+
+        A prefix may match a record's name instead of its id, so the heads of the stubs cannot help.
+        """
+        if seq >= self.evicted_seq or not all("/" in prefix for prefix in prefixes):
             return self.arrivals(seq, False, (), (), floor_ms)
-        if all("/" in prefix for prefix in prefixes):
-            listed = self._listed([(self._pinned, 0), *self._by_topic.lists(prefixes)], seq, False, floor_ms)
-        else:
-            seq = max(seq, self._older_until(floor_ms))
-            under = (stub.seq for stub in self.stubs.after(seq, floor_ms, prefixes))
-            listed = self._merged([self._pinned.after(seq), under], False, seq)
+        listed = self._listed([(self._pinned, 0), *self._by_topic.lists(prefixes)], seq, False, floor_ms)
         return chain(
             takewhile(lambda pair: pair[0] <= self.evicted_seq, listed), self._log.after(seq, floor_ms)
         )

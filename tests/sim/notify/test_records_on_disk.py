@@ -44,6 +44,16 @@ def test_the_backlog_holds_no_text_and_reads_no_other_topic():
     cluster.wait_for(record, 2)
 
 
+@pytest.mark.parametrize("prefixes", [("home/door",), ("backup", "home/door")])
+def test_a_value_on_the_disk_is_forwarded_by_its_name(prefixes):
+    cluster = NotifyCluster((0,), WEBHOOK)
+    cluster.add_rule("house", WEBHOOK, prefixes=prefixes)
+    (host,) = cluster.first
+    record = cluster.post(host, LONG, topic="home", series="door")
+    cluster.post(host, LONG, topic="logs")  # The newest record alone would be read without any index.
+    cluster.wait_for(record, 5, "house")
+
+
 def test_a_person_gets_the_name_of_an_unreadable_alert():
     cluster = NotifyCluster((0,))
     (host,) = cluster.first

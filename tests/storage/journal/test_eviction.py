@@ -130,11 +130,6 @@ def test_a_prefix_without_a_slash_reads_only_its_own_rows(tmp_path, monkeypatch,
         wanted = [record for record in records if record.id.startswith(prefixes)]
         found = in_slices(store, now, backwards, 0, prefixes=prefixes)
         assert [record for _, record in found] == (wanted[::-1] if backwards else wanted)
-        alarm = make_record(0, id="down", label="tags: node-down\n")
-        add(store, alarm)
-        evict(store)
-        forwarded = in_slices(store, now, False, 0, disk_prefixes=prefixes)
-        assert [record for _, record in forwarded] == [*wanted, alarm]
 
 
 def test_a_long_search_for_a_prefix_comes_in_slices(tmp_path, monkeypatch):
