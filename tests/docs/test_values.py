@@ -24,8 +24,9 @@ def test_the_page(tmp_path):
         with nas.in_background(page.take("--name")) as watch:
             client.set("home/temp", "23")
             watch.wait_for("it is now 23 degrees")
+        client.set("home/temp", "none")
         with nas.in_background(page.take("while read")) as loop:
-            loop.wait_for("it is now 23")
+            loop.wait_for("it is now none")
             client.retract_series("home/temp")
             loop.wait_for("it is now unknown")
 
