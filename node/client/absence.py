@@ -1,8 +1,10 @@
 """Tells a watch that it was away for longer than records live.
 
-All times are a node's, so the program's own clock may be wrong. A saved state has the time of its last
-contact. The time in its checkpoint serves only if that is missing: a quiet feed gets a checkpoint every 20 s,
-and a watch that runs for a second gets none.
+All times are a node's, so the program's own clock may be wrong. The later of two times counts:
+
+- The time in the last checkpoint. A quiet feed gets one only every 20 s, and a short run gets none.
+- The time of the last contact, which is estimated with the monotonic clock. It falls behind while a laptop
+  sleeps with its node, when the node's clock is set, and after a failed request for that clock.
 """
 
 import struct
@@ -38,12 +40,14 @@ class Absence:
 
     def __init__(self, resume: WatchState | None, warn: Callable[[str], None]) -> None:
         self._warn = warn
-        self._contact_ms = 0 if resume is None else _last_contact_ms(resume)
+        # A watch that has never reached a node is away since its call. 0 means that the time is unknown.
+        self._contact_ms = 0 if resume is None else (resume.contact_ms or resume.called_ms)
         self._offset_ms: int | None = None  # from the monotonic clock to the node's
         self._ttl_ms = 0
 
-    def ask(self, streams: Streams) -> None:
-        """Read the current node's clock, and `check` it."""
+    def ask(self, streams: Streams, checkpoint: str) -> None:
+        """Read the current node's clock, and `check` it. `checkpoint` is the last before this connection."""
+        self._contact_ms = max(self._contact_ms, _checkpoint_ms(checkpoint))
         try:
             with streams.get("/v1/node") as response:
                 clock = response.decode(NodeClock)
@@ -73,11 +77,6 @@ class Absence:
                 f"the TTL is {duration_text(self._ttl_ms)}"
             )
         self._contact_ms = now_ms
-
-
-def _last_contact_ms(state: WatchState) -> int:
-    """Return 0 if the state does not tell. A watch that has never reached a node is away since its call."""
-    return state.contact_ms or _checkpoint_ms(state.checkpoint) or state.called_ms
 
 
 def _checkpoint_ms(checkpoint: str) -> int:

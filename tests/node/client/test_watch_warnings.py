@@ -33,6 +33,10 @@ def position_after_contact(client, resume=None):
         return watch.position()
 
 
+def checkpoint_at(cutoff_ms):
+    return Checkpoint(Span(cutoff_ms - 24 * HOUR_MS, cutoff_ms), (), b"key").encode(b"")
+
+
 def test_a_prefix_that_misses_a_name_gets_a_warning_that_holds_up_no_record(client, warnings, monkeypatch):
     client.set("missed/temp", "21")
     client.post("plain", id="missed/tent")
@@ -54,7 +58,7 @@ def test_a_long_absence_is_told_once_and_survives_a_failed_start(client, warning
     position_after_contact(client, replace(saved, contact_ms=saved.contact_ms - 23 * HOUR_MS))
     assert warnings() == []
 
-    saved = replace(saved, contact_ms=saved.contact_ms - 25 * HOUR_MS - 1000)
+    saved = replace(saved, contact_ms=saved.contact_ms - 25 * HOUR_MS - 1000, checkpoint="")
     with Client(f"127.0.0.1:{free_port()}").watch(resume=saved) as failed, pytest.raises(NodeUnreachable):
         failed.next(30)
     saved = position_after_contact(client, failed.position())
@@ -66,12 +70,19 @@ def test_a_long_absence_is_told_once_and_survives_a_failed_start(client, warning
 def test_the_state_of_an_earlier_release_is_judged_by_its_checkpoint(client, warnings):
     saved = position_after_contact(client)
     for hours in (23, 25):
-        cutoff_ms = saved.contact_ms - hours * HOUR_MS - 1000
-        checkpoint = Checkpoint(Span(cutoff_ms - 24 * HOUR_MS, cutoff_ms), (), b"key").encode(b"")
+        checkpoint = checkpoint_at(saved.contact_ms - hours * HOUR_MS - 1000)
         position_after_contact(client, replace(saved, contact_ms=0, checkpoint=checkpoint))
     position_after_contact(client, replace(saved, contact_ms=0, checkpoint="junk"))
     (warning,) = warnings()
     assert warning.startswith(EXPIRED)
+
+
+def test_a_recent_checkpoint_outweighs_a_contact_time_that_fell_behind(client, warnings):
+    saved = position_after_contact(client)
+    recent = checkpoint_at(saved.contact_ms - HOUR_MS)
+    behind_ms = saved.contact_ms - 25 * HOUR_MS
+    position_after_contact(client, replace(saved, contact_ms=behind_ms, checkpoint=recent))
+    assert warnings() == []
 
 
 def test_a_running_watch_warns_only_after_a_long_pause(client, monkeypatch):
