@@ -266,7 +266,9 @@ class _Job:
             if self._share.returned.is_set():
                 # The other messages have returned too, so the check has kept no space for their qualities.
                 raise _Busy
-            self._message.waits_for = Wait.TURN
+            # A copy that has failed may fail again, and slowly, so it must not keep later messages back.
+            if self._message.waits_for is Wait.SPACE:
+                self._message.waits_for = Wait.TURN
             encoder.report(f"{self._path}: sending {stored.size:,} bytes to the cluster")
             return intake.send(stored).id
 

@@ -281,6 +281,21 @@ def test_a_message_whose_bytes_are_lost_does_not_wait_for_its_turn(tmp_path, mon
         wait_until(lambda: lost.waits_for is Wait.OTHER, "it holds up no other")
 
 
+def test_a_message_whose_object_cannot_be_read_does_not_wait_for_its_turn_while_it_tries_again():
+    raw, message, returned, waits = Folder("a.mp4"), Message(body("a.mp4")), threading.Event(), []
+
+    def read(stored):
+        waits.append(message.waits_for)
+        if len(waits) == 2:
+            returned.set()
+        raise Failure("the bucket answered 503")
+
+    raw.read = read
+    with lone_node("--encoders=0") as node, command(node, raw) as running:
+        running.encoder.work(message, returned, pytest.fail)
+    assert waits == [Wait.TURN, Wait.OTHER]
+
+
 def test_a_message_that_has_returned_begins_no_copy():
     raw, returned = Folder("a.mp4"), threading.Event()
     stored = raw.find("a.mp4")
