@@ -191,10 +191,9 @@ class ClockWatch:
 
     def _note_ended_posts(self, set_ms: int, now: Now) -> None:
         """Tell `Unsent` of a correction, unless all members have shared the old time and so had the posts."""
-        engine = self._cluster.engine
-        has_met_all = all(machine.was_met(now.s) for machine in engine.machines.others())
+        has_met_all = all(machine.was_met(now.s) for machine in self._cluster.machines.others())
         if not has_met_all and self._cluster.clock_disputes.expects_correction(now):
-            engine.unsent.clock_corrected(now.wall_ms - set_ms, now.wall_ms)
+            self._cluster.unsent.clock_corrected(now.wall_ms - set_ms, now.wall_ms)
 
     def _count_ahead(self, now: Now) -> int:
         return len(self._store.window(key_bound(now.wall_ms + FAR_AHEAD_MS), b"\xff"))
