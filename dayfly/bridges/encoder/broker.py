@@ -29,13 +29,7 @@ from typing import Final, NoReturn
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
-from pika.exceptions import (
-    AMQPError,
-    ChannelClosedByBroker,
-   
-    NackError,
-    UnroutableError,
-)
+from pika.exceptions import AMQPError, ChannelClosedByBroker, NackError, UnroutableError
 
 from cluster.pacing import LogLimit, backoff_s
 from dayfly.bridges.encoder.job import Encoder
