@@ -237,7 +237,8 @@ def _multicast(facts: Facts, node: NodeState | None) -> Iterator[Finding]:
             yield Finding("multicast", "warning", found, fix)
         return
     elif facts.lan and node is not None and not _knows_of_another_machine(facts.responses, node):
-        found = "no other machine is heard: none runs a node, or the network drops multicast"
+        on = ", ".join(facts.heard_on)
+        found = f"no other machine is heard on {on}: none runs a node, or the network drops multicast"
         yield Finding("multicast", "warning", found, "if another node runs, name it with --join HOST:PORT")
     elif facts.lan:  # The test beacon came back through the kernel, so it says nothing about the network.
         found = f"this machine lets multicast pass on {', '.join(facts.heard_on)}; the network is not tested"
