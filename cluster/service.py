@@ -112,6 +112,7 @@ class ClusterService:
         self._incarnation = clock().wall_ms
         self.engine = Engine(node_id, config.engine, replica, Random(node_id))
         self.unsent = self.engine.unsent  # the posts that no peer has confirmed, even if they were pushed
+        self.machines = self.engine.machines
         self._replica = MemberOverlay(replica, self.engine.members, clock)
         self.links: dict[bytes, Link] = {}
         self.on_link_up: Callable[[], None] = lambda: None

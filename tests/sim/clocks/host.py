@@ -21,6 +21,7 @@ class ClockHost(HouseHost):
         super().__init__(*arguments)
         self._disk = disks[self.machine]
         engine = self.engine
+        self.machines, self.unsent = engine.machines, engine.unsent
         self.clock_disputes = ClockDisputes(engine.membership.peers, engine.machines.addresses, self.now().s)
         self.clock_disputes.saved_ms = self._disk.saved_ms
         self.watch = ClockWatch(
