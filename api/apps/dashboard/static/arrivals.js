@@ -1,6 +1,7 @@
 // Passes on each record that was posted since the page opened, once. A restart of the node breaks the feed,
 // so the records of that time are fetched afterwards.
 
+import { ask } from "./ask.js";
 import { PRIORITIES, priorityName } from "./format.js";
 import { isValue } from "./series.js";
 import { PAGE } from "./session.js";
@@ -11,6 +12,7 @@ const OVERLAP_MS = 5 * 60_000;
 const SEEN_MAX = 5000;
 const PAGE_RECORDS = 1000;
 const RETRY_MS = 1000;
+const TIMEOUT_MS = 30_000;
 
 export class Arrivals {
   openedAt = Date.now();
@@ -55,16 +57,15 @@ export class Arrivals {
   async #fetchMissed(since, signal) {
     while (!signal.aborted) {
       const page = await fetchPage(since, signal);
-      if (!page) {
-        await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
-        continue;
+      if (page) {
+        this.add(page.records.filter((record) => record.time_stamp > this.#seenLike(record).forgotten));
+        if (page.isLast) {
+          this.missedSince = null;
+          return;
+        }
+        since = page.next;
       }
-      this.add(page.records.filter((record) => record.time_stamp > this.#seenLike(record).forgotten));
-      if (!page.more) {
-        this.missedSince = null;
-        return;
-      }
-      since = page.next;
+      if (!page?.more) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
     }
   }
 
@@ -88,12 +89,14 @@ export class Arrivals {
   }
 }
 
-/** Return a page of records, or null if the node is gone, busy or still catching up. */
+/** Return a page of records, or null if the node is gone or busy. */
 async function fetchPage(since, signal) {
   try {
-    const headers = { ...PAGE, prefer: "caught-up" };
-    const answer = await fetch(`/v1/records?since=${since}&limit=${PAGE_RECORDS}`, { headers, signal });
-    return answer.ok ? await answer.json() : null;
+    // A node that is still catching up may get more of the missed records.
+    const { ready } = await ask("/v1/node", TIMEOUT_MS);
+    const answer = await fetch(`/v1/records?since=${since}&limit=${PAGE_RECORDS}`, { headers: PAGE, signal });
+    const page = await answer.json();
+    return answer.ok ? { ...page, isLast: ready && !page.more } : null;
   } catch {
     return null;
   }

@@ -19,7 +19,7 @@ export function offerFilter() {
     // An assignment would interrupt the word that a phone's keyboard is composing.
     if (prefix.value !== view.prefix) prefix.value = view.prefix;
     if (search.value !== view.search) search.value = view.search;
-    $("feed-title").textContent = visible(view.prefix.replace(/(?<=.)\/$/, "")) || "All records";
+    $("feed-title").textContent = visible(titleOf(view.prefix));
     if (view.search) $("feed-options").setAttribute("aria-expanded", "true");
   };
   const apply = (field) => {
@@ -42,4 +42,10 @@ export function offerFilter() {
   });
   onNavigate(show);
   show();
+}
+
+/** A prefix without a final slash is no topic, and must not look like one, because posts do not go there. */
+function titleOf(prefix) {
+  if (!prefix) return "All records";
+  return prefix.endsWith("/") ? prefix.slice(0, -1) || prefix : `${prefix}*`;
 }

@@ -1,5 +1,6 @@
 // The dialog that shows the day of one name: a plot if it has numbers, and its values, a page at a time.
 
+import { fragmentOf } from "./address.js";
 import { askAbout } from "./ask.js";
 import { Chart } from "./chart.js";
 import { addDialog, keepLoading } from "./dialog.js";
@@ -14,6 +15,8 @@ const PAGE_VALUES = 100;
 const PLOT_POINTS = 800;
 /** The node reads every value for a plot. With this pause, an open dialog takes 5 % of its time. */
 const PLOT_PAUSE_FACTOR = 20;
+/** With this pause, the list leaves most of a thin link to the alerts. */
+const PAGE_PAUSE_FACTOR = 3;
 /** A page of 1 MiB needs over two minutes at 64 kbit/s. */
 const TIMEOUT_MS = 180_000;
 /** A longer text is cut, and links to its record. */
@@ -22,6 +25,10 @@ const TEXT_CHARS = 400;
 /** @param {{now: () => number}} node */
 export function start(node) {
   addDialog("history", "name", (name, closed) => new NameHistory(name, node.now, closed).parts);
+}
+
+export function linkToName(name) {
+  return element("a", { href: fragmentOf({ name }), ariaHasPopup: "dialog" }, visible(name));
 }
 
 class NameHistory {
@@ -59,7 +66,7 @@ class NameHistory {
     this.table = element("table", { tabIndex: -1, ariaLabel: "Values, newest first" }, head, this.rows);
     this.list = element("div", { hidden: true }, this.table, this.pager);
     this.parts = [this.latest, this.trouble, this.plotNote, this.chart.element, this.list];
-    keepLoading(() => hasSelection(this.rows) || this.#loadPage(), closed);
+    keepLoading(() => hasSelection(this.rows) || this.#loadPage(), closed, PAGE_PAUSE_FACTOR);
     keepLoading(() => this.#loadPlot(), closed, PLOT_PAUSE_FACTOR);
   }
 

@@ -1,12 +1,12 @@
 // Shows one record as a row: where it came from, its text, and how long it has left. Everything from a record
 // is set as text, never as HTML.
 
-import { fragmentOf } from "./address.js";
 import { copies, textToCopy } from "./copy.js";
 import { $ } from "./dom.js";
 import { emojiOf, plainTags } from "./emoji.js";
 import { fileView, linkView, manifestIn } from "./file.js";
 import { bytes, clock, duration, measured, priorityName, visible } from "./format.js";
+import { linkToName } from "./history.js";
 import { numberIn } from "./plot.js";
 import { retract } from "./retract.js";
 import { offers } from "./session.js";
@@ -53,9 +53,8 @@ export class RowView {
     this.record = record;
     this.excerpt = entry.excerpt;
     const isSeries = Boolean(record.attributes.series);
-    part(".topic").textContent = visible(isSeries ? name : name.slice(0, Math.max(0, name.lastIndexOf("/"))));
-    if (isSeries) part(".topic").href = fragmentOf({ name });
-    else part(".topic").removeAttribute("href");
+    if (!isSeries) part(".topic").textContent = visible(name.slice(0, Math.max(0, name.lastIndexOf("/"))));
+    else if (!part(".topic a")) part(".topic").replaceChildren(linkToName(name));
     part(".id").textContent = part(".id").title = visible(name);
     this.element.classList.toggle("series", isSeries);
     this.element.classList.toggle("reading", isSeries && numberIn(record) !== null);

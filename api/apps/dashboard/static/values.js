@@ -1,10 +1,10 @@
 // The panel of values: each series whose newest value is a number, with its plot. The node lists only as many
 // as the panel shows, and only those on the screen ask for a plot.
 
-import { fragmentOf } from "./address.js";
 import { ask } from "./ask.js";
 import { $ } from "./dom.js";
-import { age, visible } from "./format.js";
+import { age } from "./format.js";
+import { linkToName } from "./history.js";
 import { put } from "./list.js";
 import { Plot, make, numberIn } from "./plot.js";
 import { nameOf } from "./series.js";
@@ -118,11 +118,14 @@ class Value {
   constructor(name, node) {
     this.name = name;
     this.node = node;
-    const link = Object.assign(make("a", "", visible(name)), {
-      href: fragmentOf({ name }),
-      ariaHasPopup: "dialog",
-    });
-    this.element = make("li", "", make("h3", "", link), this.current, this.age, this.plot.element);
+    this.element = make(
+      "li",
+      "",
+      make("h3", "", linkToName(name)),
+      this.current,
+      this.age,
+      this.plot.element,
+    );
     this.element.dataset.name = name;
   }
 
