@@ -51,9 +51,9 @@ class Tab:
         page.on("websocket", self._websocket)
         page.add_init_script(WATCH_LONG_TASKS)
 
-    def open(self) -> Self:
+    def open(self, address: str = "/") -> Self:
         """Load the page and wait until it shows live data."""
-        self.page.goto(f"{self.url}/")
+        self.page.goto(self.url + address)
         self.follows()
         return self
 

@@ -8,7 +8,7 @@ from playwright.sync_api import Browser, expect
 from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import NAMED_HOST, OpenTab, single
 from tests.dashboard.tab import Tab
-from tests.processes import NodeProcess
+from tests.processes import NodeProcess, cluster
 
 pytestmark = pytest.mark.heavy
 
@@ -78,6 +78,33 @@ def test_alerts_come_by_priority_while_another_tab_is_in_front(browser: Browser)
         expect(page).to_have_title(title)
         tab.close()
         context.close()
+        assert tab.troubles == []
+
+
+def test_an_alert_that_a_restart_would_lose_comes_late_and_once(browser: Browser) -> None:
+    with cluster() as nodes, browser.new_context(permissions=["notifications"]) as context:
+        own, other = nodes.start(2)
+        page = context.new_page()
+        page.add_init_script(KEEP_NOTIFICATIONS + "document.hasFocus = () => false;")
+        page.add_init_script("localStorage.setItem('dayfly.alerts', JSON.stringify({notify: 'high'}))")
+        tab = Tab(page, own.url).open("/?prefix=elsewhere/")
+        tab.console_counts = False  # The browser reports each failed request.
+        _post(other, "before", "max")
+        other.post_batch(["more than the page remembers"] * 5100, "flood/")
+        page.wait_for_function("() => document.title.startsWith('(5,101)') && shown.length")
+        own.kill()
+        _post(other, "meanwhile", "max")
+        other.post_batch(["more than a page of the list"] * 150, "later/")
+        # The page must not reconnect early, and get the records by chance while its node copies them.
+        context.set_offline(True)
+        own.start()
+        nodes.wait_linked()
+        nodes.wait_equal(5252)
+        context.set_offline(False)
+        page.wait_for_function("() => shown.length > 1")
+        _post(other, "after", "max")
+        page.wait_for_function("() => document.title.startsWith('(5,253)') && shown.length > 2")
+        assert [title for title, _ in page.evaluate("shown")] == ["before", "meanwhile", "after"]
         assert tab.troubles == []
 
 

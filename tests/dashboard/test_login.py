@@ -100,6 +100,39 @@ def test_a_token_that_only_posts_can_use_the_forms(node, tab, tmp_path):
     assert violations(tab) == []
 
 
+def test_a_limited_token_posts_into_the_open_topic_or_not_at_all(node, tab):
+    page = tab.page
+    rights = {"read": ["family/", "news/"], "post": ["builds/", "family/"]}
+    page.goto(f"{node.url}/family")
+    log_in(page, admin(node, "POST", "/v1/admin/tokens", name="family", **rights)["token"])
+    tab.follows()
+    tab.post("dinner at six")
+    tab.wait_rows("family/", 1)
+    for address, words in (("/", "Open one of your topics"), ("/news", "You may not post to news/")):
+        tab.open(address)
+        shows(page, "#post-target", words)
+        assert tab.post("astray") == "Nothing was posted."
+    tab.refusals = True
+    page.set_input_files("#files-input", {"name": "a.bin", "mimeType": "", "buffer": b"abc"})
+    shows(page, '.upload [data-kind="bad"]', "may not post")
+    assert admin(node, "GET", "/v1/records?prefix=builds/")["records"] == []
+
+
+def test_a_link_leads_through_the_login_and_shows_only_what_the_token_may_read(node, tab):
+    page = tab.page
+    token = admin(node, "POST", "/v1/admin/tokens", name="linked", read=["alerts/"])["token"]
+    page.goto(f"{node.url}/?search=for&token={token}#name=alerts/1")
+    log_in(page, token)
+    shows(page, "#history tbody", "for the pager")
+    expect(page.locator(".row .id")).to_have_text(["alerts/1"])
+    assert token not in page.url
+    tab.refusals = True
+    tab.open("/?prefix=secret/#name=secret/1")
+    shows(page, "#history", "may not read")
+    shows(page, "#feed-end", "may not read")
+    assert "not for it" not in page.content()
+
+
 @needs_ffmpeg
 def test_an_account_uploads_and_plays_a_video(node, tab):
     page = tab.page

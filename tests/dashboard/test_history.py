@@ -1,0 +1,82 @@
+"""The view of one name's day."""
+
+import re
+import time
+from contextlib import closing
+from urllib.parse import quote
+
+import pytest
+from playwright.sync_api import expect
+
+from storage import open_store
+from tests.dashboard.accessibility import violations
+from tests.dashboard.conftest import single
+from validator import Record, sign
+
+pytestmark = pytest.mark.heavy
+
+HOUR_MS = 3_600_000
+START_MS = time.time_ns() // 10**6 - 18 * HOUR_MS
+# A value every 20 s for 18 hours, of which ten are silent.
+STAMPS = [START_MS + ms for ms in range(0, 18 * HOUR_MS, 20_000) if not 2 * HOUR_MS < ms < 12 * HOUR_MS]
+PEAK_MS = STAMPS[777]
+
+
+def clock(ms):
+    return time.strftime("%H:%M:%S", time.localtime(ms // 1000))
+
+
+@pytest.fixture(scope="module", name="node")
+def served(browser, tmp_path_factory):
+    folder, now_ms = tmp_path_factory.mktemp("history") / "data", time.time_ns() // 10**6
+    raws = dict.fromkeys(STAMPS, "-18 °C") | {PEAK_MS: "-4.2 °C"}
+    records = [Record.of(f"home/{ms}", raw, sign(raw), ms, "series: freezer\n") for ms, raw in raws.items()]
+    with closing(open_store(24 * HOUR_MS, None, folder, now_ms)) as store:
+        store.add_many(records, now_ms)
+    with single("--data-dir", str(folder)) as node:
+        yield node
+
+
+def test_a_plot_has_gaps_and_tells_the_exact_time_of_a_peak(node, open_tab):
+    tab = open_tab(node)
+    page, readout = tab.page, tab.page.locator(".readout")
+    page.click("#values li")
+    peak = re.compile(f"-4.2 °C .*{clock(PEAK_MS)}")
+    expect(page.get_by_role("button", name="Highest")).to_contain_text(peak)
+    for plot in ("#values", "#history"):
+        expect(page.locator(f"{plot} path").first).to_have_attribute("d", re.compile("^M[^M]+M[^M]+$"))
+    area = page.get_by_role("slider")
+    peak_x = area.bounding_box()["width"] * (PEAK_MS - START_MS) / (STAMPS[-1] - START_MS)
+    area.hover(position={"x": peak_x + 5, "y": 20})
+    expect(readout).to_contain_text(peak)
+    for key, ms in (("Home", STAMPS[0]), ("End", STAMPS[-1])):
+        area.press(key)
+        expect(readout).to_contain_text(clock(ms))
+    assert violations(tab) == []
+    page.keyboard.press("Escape")
+    expect(page).to_have_url(f"{node.url}/")
+
+
+def test_the_values_come_in_pages_while_the_plot_is_loading(node, open_tab):
+    page = open_tab(node, width=390).page
+    page.route("**/v1/plots/*", lambda route: None)
+    page.get_by_role("link", name=f"{len(STAMPS):,} values").click()
+    rows = page.locator("#history tbody tr")
+    expect(rows).to_have_count(100)
+    expect(page.get_by_text("Loading the plot")).to_be_visible()
+    for button, ms in (("Older", STAMPS[-101]), ("Newer", STAMPS[-1])):
+        page.get_by_role("button", name=button, exact=True).click()
+        expect(rows.first).to_contain_text(clock(ms))
+
+
+def test_texts_stay_text_and_follow_posts_and_retractions(node, open_tab):
+    name = "<img src=x onerror=alert(1)> 100% a+b&c#d"
+    node.ask("PUT", f"/v1/series/{quote(name)}", name)
+    page = open_tab(node).page
+    page.get_by_role("link", name=name).click()
+    expect(page.locator("#history h2")).to_have_text(name)
+    id = node.ask("PUT", f"/v1/series/{quote(name)}", "next").json()["id"]
+    expect(page.locator("#history td + td")).to_have_text(["next", name])
+    node.ask("DELETE", f"/v1/records/{quote(id)}")
+    expect(page.locator("#history td + td")).to_have_text([name])
+    assert page.locator("img").count() == 0
