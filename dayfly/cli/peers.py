@@ -18,7 +18,7 @@ from dayfly.cli.peer_words import (
 )
 from dayfly.cli.reach_words import ISOLATED
 from dayfly.cli.table import print_table, wrapped
-from node.client import Client
+from node.client import Client, DayflyError
 from node.http_client.errors import NodeRefused
 from node.inputs.names import plain
 from node.process.terminal import EXIT_USAGE, end
@@ -82,8 +82,11 @@ def peers(client: Client, as_json: bool) -> None:
 def _releases(client: Client, others: list[Peer]) -> str:
     if not any(peer.version for peer in others):
         return ""
-    with client.ask("GET", "/v1/node") as response:
-        return other_releases(others, response.decode(_Release).version)
+    try:
+        with client.ask("GET", "/v1/node") as response:
+            return other_releases(others, response.decode(_Release).version)
+    except DayflyError:  # A proxy may hide the route, and the list of peers is complete without it.
+        return ""
 
 
 def _row(p: Peer, has_members: bool) -> list[str]:

@@ -110,7 +110,7 @@ def test_doctor_warns_of_running_peers_with_another_release(shown):
     assert warning.found == f"the releases differ: {shown['version']} on this node; 0.2.0 on desk"
 
 
-@pytest.mark.parametrize(("own", "is_shown"), [("0.9.0", False), ("0.10.0", True)])
+@pytest.mark.parametrize(("own", "is_shown"), [("0.9.0", False), ("0.10.0", True), (None, False)])
 def test_peers_shows_releases_only_if_they_differ(monkeypatch, own, is_shown):
     monkeypatch.setattr(commands, "wants_json", bool)
     answers = {
