@@ -64,7 +64,7 @@ class ValueWatch(BaseWatch[Change]):
     ) -> None:
         choice = NodeChoice([each.node for each in addresses], Random(secrets.randbits(64)))
         streams = Streams(addresses, transport, timeout_s, choice, wait_for_node=wait_for_node)
-        super().__init__(streams, self._values(streams, prefix).changes)
+        super().__init__(streams, self._make_value_reader(streams, prefix).changes)
         self._ready = deque[Change]()
         self._first_left: int | None = None  # pairs of the first pass in `_ready`; None until it has arrived
 
@@ -104,7 +104,7 @@ class ValueWatch(BaseWatch[Change]):
             self._first_left = len(self._ready)
         return is_open
 
-    def _values(self, streams: Streams, prefix: str) -> "_Values":
+    def _make_value_reader(self, streams: Streams, prefix: str) -> "_Values":
         return _Values(streams, prefix)
 
 
@@ -120,7 +120,7 @@ class NamedValueWatch(ValueWatch):
         self._selection = selection
         super().__init__(addresses, "", transport, timeout_s)
 
-    def _values(self, streams: Streams, prefix: str) -> "_Values":
+    def _make_value_reader(self, streams: Streams, prefix: str) -> "_Values":
         return _NamedValues(streams, self._selection)
 
 

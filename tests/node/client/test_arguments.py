@@ -1,4 +1,4 @@
-"""Arguments that are no plain `str`, and test doubles of `Client.watch`."""
+"""Arguments that are no plain `str`, and subclasses and test doubles of watches."""
 
 import io
 from enum import Enum
@@ -8,7 +8,7 @@ from uuid import UUID
 
 import pytest
 
-from dayfly import AsyncClient, Client, run_node
+from dayfly import AsyncClient, Client, ValueWatch, run_node
 
 
 def member(text):
@@ -91,3 +91,12 @@ def test_the_async_client_calls_a_double_of_watch_with_the_arguments_that_it_has
     with patch.object(Client, "watch") as mock:
         AsyncClient("localhost").watch()
     mock.assert_called_once_with(since="now", prefix=None, names=None, resume=None, wait_for_node=False)
+
+
+def test_a_subclass_of_value_watch_may_keep_its_own_values(client):
+    class Cache(ValueWatch):
+        _values = None
+
+    client.set("cached/flag", "on")
+    with Cache(client.addresses, "cached/", client.transport, 30) as cache:
+        assert cache.first_pass(30)["cached/flag"].raw == "on"
