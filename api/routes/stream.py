@@ -51,6 +51,10 @@ _stream = operation(
         200,
         "Events, until the client disconnects. Each is a line of NDJSON, or the `data` of an SSE event.",
         {SSE: SSE_EVENT, NDJSON: FeedEvent},
+        {
+            "Dayfly-Wall-Ms": "The node's clock, in Unix milliseconds.",
+            "Dayfly-Ttl-Ms": "The node's TTL. A client that was away for longer may have missed records.",
+        },
     ),
     problems=("catching-up",),
     parameters=(
@@ -103,7 +107,13 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
 
             return Live(_pieces(reader, feed, send_now, keep_alive), end)
 
-        return LiveResponse({**_HEADERS, "content-type": NDJSON if wants_ndjson else SSE}, begin)
+        headers = {
+            **_HEADERS,
+            "content-type": NDJSON if wants_ndjson else SSE,
+            "dayfly-wall-ms": str(feeds.node.wall_ms()),
+            "dayfly-ttl-ms": str(feeds.node.config.ttl_ms),
+        }
+        return LiveResponse(headers, begin)
 
     return routes
 

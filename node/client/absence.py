@@ -4,19 +4,19 @@ All times are a node's, so the program's own clock may be wrong. The later of tw
 
 - The time in the last checkpoint. A quiet feed gets one only every 20 s, and a short run gets none.
 - The time of the last contact, which is estimated with the monotonic clock. It falls behind while a laptop
-  sleeps with its node, when the node's clock is set, and after a failed request for that clock.
+  sleeps with its node, when the node's clock is set, and while a node does not send its clock.
 """
 
 import struct
 import time
 from base64 import urlsafe_b64decode
 from collections.abc import Callable
+from http.client import HTTPMessage
 
 import msgspec
 
 from node.client.progress import WatchState
-from node.client.stream import SILENCE_S, Streams
-from node.http_client.errors import DayflyError
+from node.client.stream import SILENCE_S
 from node.inputs.duration import duration_text
 
 # A checkpoint begins with its version, and the first and last time that it covers (api/feeds/checkpoint.py).
@@ -28,7 +28,7 @@ class _Limits(msgspec.Struct, frozen=True):
 
 
 class NodeClock(msgspec.Struct):
-    """What a watch reads from `/v1/node`."""
+    """What a watch reads from `/v1/node`, or from the headers of a stream."""
 
     wall_ms: int
     ready: bool = True
@@ -36,7 +36,7 @@ class NodeClock(msgspec.Struct):
 
 
 class Absence:
-    """Call `check` or `ask` at each connection, and `note_contact` whenever the node has sent something."""
+    """Call `check` or `check_stream` at each connection, and `note_contact` whenever lines arrive."""
 
     def __init__(self, resume: WatchState | None, warn: Callable[[str], None]) -> None:
         self._warn = warn
@@ -45,15 +45,15 @@ class Absence:
         self._offset_ms: int | None = None  # from the monotonic clock to the node's
         self._ttl_ms = 0
 
-    def ask(self, streams: Streams, checkpoint: str) -> None:
-        """Read the current node's clock, and `check` it. `checkpoint` is the last before this connection."""
+    def check_stream(self, headers: HTTPMessage, checkpoint: str) -> None:
+        """`check` the clock in the headers of a stream. `checkpoint` is the last before this connection."""
         self._contact_ms = max(self._contact_ms, _checkpoint_ms(checkpoint))
         try:
-            with streams.get("/v1/node") as response:
-                clock = response.decode(NodeClock)
-        except DayflyError:  # A proxy may hide the route, and the watch works without it.
+            wall_ms = int(headers.get("dayfly-wall-ms", ""))
+            ttl_ms = int(headers.get("dayfly-ttl-ms", ""))
+        except ValueError:  # Nodes up to 0.9.0 send neither, and the watch works without them.
             return
-        self.check(clock)
+        self.check(NodeClock(wall_ms, limits=_Limits(ttl_ms)))
 
     def check(self, clock: NodeClock) -> None:
         """Warn if the last contact lies more than the TTL before this answer of a node."""

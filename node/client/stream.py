@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from http.client import HTTPMessage
 from typing import TypeVar
 
 from node.client.encoding import with_query
@@ -32,6 +33,7 @@ class Streams:
 
     Attributes:
         report, is_silent: see `Watch`. The sentence is empty if an error tells the program instead.
+        headers: the response headers of the latest stream.
     """
 
     def __init__(
@@ -46,6 +48,7 @@ class Streams:
         self.choice = choice
         self.report: Callable[[str], None] = lambda sentence: None
         self.is_silent = False
+        self.headers = HTTPMessage()
         self._addresses = addresses
         self._candidates = list[NodeAddress]()  # the expanded addresses, which `choice.node` indexes
         self._wait_for_node = wait_for_node
@@ -156,6 +159,7 @@ class Streams:
                 self.choice.connected()
                 self._answered = True
                 self._trouble = response.trouble
+                self.headers = response.headers
                 if self.is_silent:
                     self.is_silent = False
                     self.report(f"{address.node} answers again")

@@ -224,7 +224,7 @@ def _deliveries(
                 if not selection.is_exact:
                     check_rights(streams, selection)
                 if not begins_now:  # `resolve_now` has just read the node's clock.
-                    absence.ask(streams, position.checkpoint)
+                    absence.check_stream(streams.headers, position.checkpoint)
                 advice.start()
             contact_ms = absence.note_contact()
             batch = list[Delivery]()

@@ -2,6 +2,7 @@
 
 import threading
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -9,6 +10,7 @@ from api.feeds.checkpoint import Checkpoint, Span
 from dayfly import Client, NodeUnreachable
 from node.client.absence import Absence, NodeClock
 from node.client.base_client import BaseClient
+from tests.dayfly.cli.fake_nodes import impostor
 from tests.processes import free_port, wait_until
 
 HOUR_MS = 3_600_000
@@ -96,3 +98,13 @@ def test_a_running_watch_warns_only_after_a_long_pause(client, monkeypatch):
         now_ms += hours * HOUR_MS
         absence.note_contact()
     assert told == [f"{EXPIRED}; the TTL is 1d"]
+
+
+def test_a_watch_needs_no_request_beside_its_stream(client, warnings):
+    """A program's fake node may serve one connection at a time, or respond to every path with a stream."""
+    record = client.get(client.post("hello").id)
+    line = msgspec.json.encode({**msgspec.to_builtins(record), "event": "record", "cursor": "1"}) + b"\n"
+    with impostor(lambda _: line) as (url, requests), Client(url) as faked, faked.watch(since="all") as watch:
+        assert watch.next(30).raw == "hello"
+    assert all(request.startswith("GET /v1/stream?") for request in requests)
+    assert warnings() == []
