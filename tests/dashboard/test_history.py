@@ -11,10 +11,12 @@ from playwright.sync_api import expect
 from storage import open_store
 from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
+from tests.processes import wait_until
 from validator import Record, sign
 
 pytestmark = pytest.mark.heavy
 
+READ_CLIPBOARD = "navigator.clipboard.readText()"
 HOUR_MS = 3_600_000
 START_MS = time.time_ns() // 10**6 - 18 * HOUR_MS
 # A value every 20 s for 18 hours, of which ten are silent.
@@ -57,6 +59,28 @@ def test_a_plot_has_gaps_and_tells_the_exact_time_of_a_peak(node, open_tab):
     expect(page).to_have_url(f"{node.url}/")
 
 
+def test_a_copied_link_leads_to_the_peak_or_to_the_record(node, open_tab):
+    node.post("four chairs", "orders/4711")
+    page = open_tab(node).open("/?search=chairs#name=home/freezer").page
+    page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+
+    def follow(button):
+        page.evaluate("navigator.clipboard.writeText('')")
+        page.get_by_role("button", name=button, exact=True).first.click()
+        wait_until(lambda: page.evaluate(READ_CLIPBOARD), "the link is copied")
+        page.goto(page.evaluate(READ_CLIPBOARD))
+
+    page.get_by_role("button", name="Highest").click()
+    expect(page.locator("#history td + td").first).to_have_text("-4.2 °C")
+    follow("Copy link")
+    assert page.url == f"{node.url}/#name=home%2Ffreezer&at={PEAK_MS}"
+    expect(page.locator("#history td + td").first).to_have_text("-4.2 °C")
+    expect(page.locator(".readout")).to_contain_text(clock(PEAK_MS))
+    page.keyboard.press("Escape")
+    follow("Link")
+    expect(page.locator(".row .payload")).to_have_text(["four chairs"])
+
+
 def test_the_values_come_in_pages_while_the_plot_is_loading(node, open_tab):
     page = open_tab(node, width=390).page
     page.route("**/v1/plots/*", lambda route: None)
@@ -64,7 +88,7 @@ def test_the_values_come_in_pages_while_the_plot_is_loading(node, open_tab):
     rows = page.locator("#history tbody tr")
     expect(rows).to_have_count(100)
     expect(page.get_by_text("Loading the plot")).to_be_visible()
-    for button, ms in (("Older", STAMPS[-101]), ("Newer", STAMPS[-1])):
+    for button, ms in (("Older", STAMPS[-101]), ("Newest", STAMPS[-1])):
         page.get_by_role("button", name=button, exact=True).click()
         expect(rows.first).to_contain_text(clock(ms))
 

@@ -1,5 +1,6 @@
 // The page's address says what it shows: `/?prefix=home/&search=open` filters the records, and `#name=NAME`
 // or `#check=NAME` opens a dialog above them. The path is always `/`, because any other could be a topic.
+// After a name, `&at=TIME` picks one of its values, by Unix milliseconds.
 
 const listeners = [];
 
@@ -11,12 +12,13 @@ export function currentView() {
     prefix: query.get("prefix") ?? "",
     search: query.get("search") ?? "",
     name: fragment.get("name") ?? "",
+    at: /^\d{1,15}$/.exec(fragment.get("at") ?? "")?.[0] ?? "",
     check: fragment.get("check") ?? "",
   };
 }
 
-export function addressOf({ prefix = "", search = "", name = "", check = "" }) {
-  return `/${encoded("?", { prefix, search })}${fragmentOf({ name, check })}`;
+export function addressOf({ prefix = "", search = "", name = "", at = "", check = "" }) {
+  return `/${encoded("?", { prefix, search })}${fragmentOf({ name, at: name && at, check })}`;
 }
 
 /** Return a relative link to a dialog. It keeps the filter of the records. */
@@ -32,9 +34,14 @@ function encoded(sign, parts) {
 /** Change these parts of the view. Without `replace`, the browser's Back returns to the view before. */
 export function navigate(parts, { replace = false } = {}) {
   const address = addressOf({ ...currentView(), ...parts });
-  if (replace || address === addressOf(currentView())) history.replaceState(null, "", address);
+  if (replace || address === addressOf(currentView())) noteInAddress(parts);
   else history.pushState(null, "", address);
   for (const listener of listeners) listener();
+}
+
+/** Write into the address what the page already shows. */
+export function noteInAddress(parts) {
+  history.replaceState(null, "", addressOf({ ...currentView(), ...parts }));
 }
 
 /** Call `listener` whenever the view may have changed. */

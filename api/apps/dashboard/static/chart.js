@@ -31,9 +31,16 @@ export class Chart {
   cursor = element("div", { className: "cursor", hidden: true }, this.dot);
   area = make("div", "area", this.grid, this.curve.element, this.cursor);
 
-  /** @param {() => number} now returns the node's time */
-  constructor(now) {
+  /**
+   * @param {() => number} now returns the node's time
+   * @param {number} startAt the time at which the cursor begins, or 0
+   * @param {(time: number) => void} onPick called after a click or Enter, with the cursor's time
+   */
+  constructor(now, startAt, onPick) {
     this.now = now;
+    if (startAt) this.chosen = { time: startAt, value: NaN };
+    this.pick = () => onPick(this.readings[this.#index()].time);
+    this.area.addEventListener("click", this.pick);
     const head = make("div", "extremes", this.highest, this.lowest, this.readout);
     this.element = make("div", "chart", head, this.valueAxis, this.area, this.timeAxis);
     this.element.hidden = true;
@@ -82,6 +89,7 @@ export class Chart {
     put(button.querySelector("time"), clock(reading.time, this.now()));
     button.onclick = () => {
       this.#choose(reading);
+      this.pick();
       this.area.focus();
     };
   }
@@ -115,6 +123,7 @@ export class Chart {
   }
 
   #step(event) {
+    if (event.key === "Enter") return this.pick();
     const { length } = this.readings;
     const page = Math.ceil(length / 20);
     const steps = {

@@ -1,6 +1,7 @@
 // A dialog that is open for as long as the address names its subject.
 
-import { currentView, navigate, onNavigate } from "./address.js";
+import { addressOf, currentView, navigate, onNavigate } from "./address.js";
+import { copies } from "./copy.js";
 import { element } from "./dom.js";
 import { visible } from "./format.js";
 import { put } from "./list.js";
@@ -16,8 +17,14 @@ const EXTRA_PAUSE_MS_MAX = 60_000;
  */
 export function addDialog(id, part, contentOf) {
   const title = element("h2", { id: `${id}-title` });
-  const close = element("button", { className: "quiet", onclick: () => dialog.close() }, "Close");
-  const head = element("div", { className: "line" }, title, close);
+  const close = element(
+    "button",
+    { className: "quiet", autofocus: true, onclick: () => dialog.close() },
+    "Close",
+  );
+  const copy = element("button", { className: "quiet" }, "Copy link");
+  copies(copy, () => location.origin + addressOf({ ...currentView(), prefix: "", search: "" }));
+  const head = element("div", { className: "line" }, title, copy, close);
   const content = element("div");
   const body = element("div", { className: "body" }, head, content);
   const dialog = element("dialog", { id, className: "detail" }, body);

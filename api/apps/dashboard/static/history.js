@@ -1,6 +1,6 @@
 // The dialog that shows the day of one name: a plot if it has numbers, and its values, a page at a time.
 
-import { fragmentOf } from "./address.js";
+import { currentView, fragmentOf, noteInAddress } from "./address.js";
 import { askAbout } from "./ask.js";
 import { Chart } from "./chart.js";
 import { addDialog, keepLoading } from "./dialog.js";
@@ -57,11 +57,17 @@ class NameHistory {
   constructor(name, now, closed) {
     this.name = name;
     this.now = now;
-    this.chart = new Chart(now);
+    const at = Number(currentView().at);
+    if (at) this.cursors = [cursorAt(at)];
+    this.chart = new Chart(now, at, (time) => {
+      noteInAddress({ at: String(time) });
+      this.cursors = [cursorAt(time)];
+      this.#loadPage();
+    });
     const head = element(
       "thead",
       {},
-      element("tr", {}, element("th", {}, "Time"), element("th", {}, "Value")),
+      element("tr", {}, element("th", {}, `Time (${zoneName()})`), element("th", {}, "Value")),
     );
     this.table = element("table", { tabIndex: -1, ariaLabel: "Values, newest first" }, head, this.rows);
     this.list = element("div", { hidden: true }, this.table, this.pager);
@@ -72,6 +78,7 @@ class NameHistory {
 
   async #turn(cursors) {
     this.cursors = cursors;
+    if (!cursors.length) noteInAddress({ at: "" });
     this.newer.disabled = this.older.disabled = true;
     await this.#loadPage();
     this.table.focus({ preventScroll: true });
@@ -85,12 +92,13 @@ class NameHistory {
     if (before !== this.cursors.at(-1)) return;
     const values = body?.records ?? [];
     put(this.trouble, visible(trouble));
-    if (!values.length) put(this.latest, "");
+    if (!values.length) put(this.latest, body ? "No values are left from that time." : "");
     else if (before) put(this.latest, `Values up to ${clock(values[0].time_stamp, this.now())}`);
     else put(this.latest, `Last value ${age(this.now() - values[0].time_stamp)}`);
     this.next = body?.next ?? "";
     this.list.hidden = !body;
     this.pager.hidden = !before && !this.next;
+    put(this.newer, this.cursors.length > 1 ? "Newer" : "Newest");
     this.newer.disabled = !before;
     this.older.disabled = !this.next;
     this.hasNumbers = values.some(numberIn);
@@ -112,6 +120,15 @@ class NameHistory {
     this.plotNote.hidden = !this.hasNumbers || !this.plotState;
     put(this.plotNote, visible(this.plotState));
   }
+}
+
+/** Return the `before` of the page that begins with the value of this time. */
+function cursorAt(time) {
+  return `${time + 1}-00`;
+}
+
+function zoneName() {
+  return new Intl.DateTimeFormat("en-GB", { timeZoneName: "short" }).formatToParts().at(-1)?.value;
 }
 
 function rowOf(record, now) {

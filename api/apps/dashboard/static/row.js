@@ -1,6 +1,7 @@
 // Shows one record as a row: where it came from, its text, and how long it has left. Everything from a record
 // is set as text, never as HTML.
 
+import { addressOf } from "./address.js";
 import { copies, textToCopy } from "./copy.js";
 import { $ } from "./dom.js";
 import { emojiOf, plainTags } from "./emoji.js";
@@ -38,6 +39,7 @@ export class RowView {
     this.bar = part(".life i");
     this.text = part(".payload");
     part(".retract").addEventListener("click", () => retract(this.record.id));
+    copies(part(".link"), () => location.origin + addressOf(viewOf(this.record)));
     copies(part(".copy"), () => textToCopy(this.record, this.file));
     part(".more button").addEventListener("click", () => {
       this.open = !this.open;
@@ -152,6 +154,12 @@ export class RowView {
     this.bar.style.transform = `scaleX(${left.toFixed(4)})`;
     this.element.classList.toggle("late", left < LATE);
   }
+}
+
+/** Return the view that shows a record. The list would show only the newest value of a name. */
+function viewOf(record) {
+  if (record.attributes.series) return { name: nameOf(record), at: String(record.time_stamp) };
+  return { prefix: record.id };
 }
 
 /** Make the elements that show the trouble, the priority, the title and the tags of a record. */
