@@ -1,8 +1,9 @@
 """Take the pictures in docs/screenshots: the dashboards of the demo and of a cluster with checks.
 
-  .venv/bin/python scripts/screenshots.py
+  .venv/bin/python scripts/screenshots.py [wide] [narrow] [check] [cluster]
 
-This needs the development environment and chromium.
+Name the pictures whose page has changed; without a name, all are renewed. They show no version, so a release
+needs no new ones. This needs the development environment and chromium.
 """
 
 import math
@@ -50,9 +51,12 @@ CHECKS = {
     "web/updates": "in=8d",
 }
 REPORTS = 20
+PICTURES = ("wide", "narrow", "check", "cluster")
 
 
 def main() -> None:
+    if unknown := set(sys.argv[1:]) - set(PICTURES):
+        sys.exit(f"there is no picture {min(unknown)!r}; choose from {', '.join(PICTURES)}")
     chromium = shutil.which("chromium")
     if chromium is None:
         sys.exit("chromium is missing; install it")
@@ -77,7 +81,7 @@ def main() -> None:
         for size in SIZES:
             page = open_page(browser, nodes, size)
             take(page, size, "light" if size == "wide" else "dark")
-            page.get_by_role("link", name="backups/offsite").click()
+            page.locator("#checks").get_by_role("link", name="backups/offsite").click()
             page.wait_for_selector("#runs .plot")
             if size == "wide":
                 take(page, "check", "light")
@@ -112,6 +116,9 @@ def post(page: Page, id: str, raw: str) -> None:
 
 
 def take(page: Page, name: str, theme: Literal["light", "dark"]) -> None:
+    if name not in (sys.argv[1:] or PICTURES):
+        return
+    page.evaluate("document.getElementById('subtitle').hidden = true")  # It has the version.
     page.emulate_media(color_scheme=theme)
     page.screenshot(path=FOLDER / f"{name}-{theme}.png")
 
