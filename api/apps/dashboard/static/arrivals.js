@@ -17,6 +17,7 @@ const TIMEOUT_MS = 30_000;
 export class Arrivals {
   openedAt = Date.now();
   newestStamp = 0;
+  wasDown = false;
   /** @type {?number} The time from which records may be missing, until they have been fetched. */
   missedSince = null;
   fetching = new AbortController();
@@ -32,9 +33,14 @@ export class Arrivals {
     this.onRecords = onRecords;
   }
 
+  /** Call it when the connection fails. A page that connects at once has missed nothing. */
+  down() {
+    this.wasDown = true;
+  }
+
   /** Call it when a subscription begins. `hasGap` is true unless it continues from a cursor. */
   subscribed(hasGap) {
-    if (hasGap) this.missedSince ??= Math.max(this.#start(), this.newestStamp - OVERLAP_MS);
+    if (hasGap && this.wasDown) this.missedSince ??= Math.max(this.#start(), this.newestStamp - OVERLAP_MS);
     if (this.missedSince === null) return;
     this.fetching.abort();
     this.fetching = new AbortController();

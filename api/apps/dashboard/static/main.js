@@ -89,6 +89,7 @@ post.preview();
 const listener = {
   up: () => status.connection(true),
   down: (refused) => {
+    arrivals.down();
     status.connection(false, refused);
     checkSession();
   },
