@@ -598,10 +598,10 @@ class Engine:
         """Publish our member fact, if the cluster is large enough to need one."""
         if not (self.liveness.publishes and self.members.own_address):
             return []
-        is_first = not (leaving or self.node_id in self.members)
+        floods = not leaving and (self.node_id not in self.members or self.members.is_displaced)
         digest = self.members.publish(now, self._rng.uniform(0.9, 1.1), leaving=leaving)
         effects = self._dissemination.publish_fact(digest, now)
-        if is_first and self.liveness.uses_facts:
+        if floods and self.liveness.uses_facts:
             effects += self._suspicions.joined(now)
         return effects
 

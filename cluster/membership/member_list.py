@@ -10,7 +10,8 @@ A node that is suspected or has stopped is unlisted sooner. `suspicions.py` spre
 
 Of two live facts with one address, the later unlists the other, which is usually the same node before a
 restart. That is wrong after a clock was set back, or when two machines have exchanged their addresses. The
-node that is *displaced* in this way answers at once with a still later fact.
+node that is *displaced* in this way answers at once with a still later fact. So does a node that learns of
+its own new address, before the next owner of the old one can unlist it.
 """
 
 from bisect import bisect_left, insort
@@ -180,6 +181,9 @@ class MemberList:
         self._self = ours
         if is_ip(seen) and (not self._host or not is_loopback(seen) or is_loopback(self._host)):
             self._host = seen  # prefer an address that works on other machines
+        own = self._known.get(self.node_id)
+        if own is not None and own.address != self.own_address:
+            self.is_displaced = True
 
     @property
     def own_address(self) -> str:

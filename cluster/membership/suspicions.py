@@ -59,7 +59,7 @@ class Suspicions:
         return [Send(event.hello.node_id, MemberStates(states[:MEMBER_STATES_MAX], complete))]
 
     def joined(self, now: Now) -> list[Effect]:
-        """Flood this node's first fact, which would take a second for each hop along its new tree."""
+        """Flood this node's first fact at its address. Along a new tree, each hop would take a second."""
         return self._flood([self._members.node_id], None, now)
 
     def suspect(self, nodes: Iterable[bytes], now: Now) -> list[Effect]:

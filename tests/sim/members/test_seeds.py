@@ -15,3 +15,7 @@ def test_the_promises_hold_under_random_faults(seed):
 @pytest.mark.parametrize("seed", seeds(8, quick=1))
 def test_nodes_are_found_and_counted_after_exchanged_addresses_and_corrected_clocks(seed):
     MoveRun(seed).run()
+
+
+def test_a_node_that_has_moved_is_not_unlisted_by_the_next_owner_of_its_address():
+    MoveRun(29).run()
