@@ -1,7 +1,7 @@
 """Filter the store for a listing. A scan can be long, so it runs in pieces with checkpoints between them.
 
-A scan ends by the rule in `storage/reader.py`, with one exception. With `only_newest`, a value that is
-replaced during the scan is skipped, so the scan must go on to the record that is the newest by then.
+A scan ends by the rule in `storage/reader.py`, unless a record may have been replaced before it was read. It
+then goes on to the replacement: to the winner of a conflict, or with `only_newest` to the newest record.
 """
 
 from collections.abc import AsyncGenerator, Callable
@@ -90,21 +90,22 @@ class Selection:
         Requests share `lock`, so that parallel scans delay other tasks no more than a single one.
         """
         async with lock:
-            found, last_seq = await self._scan(node, seq)
+            found, last_seq = await self._scan(node, seq, end_seq)
         if last_seq is None:
             return Piece(found, found[-1][0] if found else seq, is_last=True)
+        end_seq = max(end_seq, node.admission.winner_seq)
         if self.only_newest:
             end_seq = node.store_statistics().seq
         return Piece(found, last_seq, is_last=self.position.before_seq is None and last_seq >= end_seq)
 
-    async def _scan(self, node: Core, seq: int) -> tuple[Matches, int | None]:
+    async def _scan(self, node: Core, seq: int, end_seq: int) -> tuple[Matches, int | None]:
         """Return the matches of one piece, and the last `seq` examined, or None if no record is left."""
         position, prefixes = self.position, self.prefixes
         search = Search(self.search, is_loose=self.is_loose) if self.search else None
         found: Matches = []
         floor_ms, backwards = position.floor_ms, position.before_seq is not None
         last_seq, chars = None, 0
-        arrived = self._candidates(node, seq, backwards)
+        arrived = self._candidates(node, seq, end_seq, backwards)
         newest_of = cache(node.newest) if self.only_newest else None
         for last_seq, record in arrived:
             if last_seq <= position.after_seq:  # only if the client reads backwards
@@ -141,7 +142,9 @@ class Selection:
     def _name_matches(self, record: Record, prefixes: Prefixes) -> bool:
         return self._selects_names and name_of(record).startswith(prefixes)
 
-    def _candidates(self, node: Core, seq: int, backwards: bool) -> list[tuple[int, Record | None]]:
+    def _candidates(
+        self, node: Core, seq: int, end_seq: int, backwards: bool
+    ) -> list[tuple[int, Record | None]]:
         """Return the next piece. Going forward, the last piece ends at the newest sequence number."""
         end = node.store_statistics().seq
         kinds: tuple[Literal["file", "tombstone"], ...] = ("file",) if self.only_files else ()
@@ -164,7 +167,8 @@ class Selection:
         arrived = read(seq, PIECE_RECORDS)
         if backwards:
             return arrived
-        if self.only_newest and arrived and arrived[-1][0] < end:
+        end_moves = self.only_newest or node.admission.winner_seq > end_seq
+        if end_moves and arrived and arrived[-1][0] < end:
             # The end of this scan moves, so the piece that has the last candidate must also reach the end.
             arrived += read(arrived[-1][0], 1) or [(end, None)]
         while arrived and arrived[-1][0] > end:

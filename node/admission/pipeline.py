@@ -80,6 +80,7 @@ class Admission:
     Attributes:
         totals: records since the start, by outcome.
         refused: refused posts, by error code.
+        winner_seq: the sequence number of the latest record that has replaced another in a conflict, or 0.
         clock_error: returns why posts must be refused at this wall time, or "".
     """
 
@@ -108,6 +109,7 @@ class Admission:
         self.file_conflicts = FileConflicts(self, store, self._hooks)
         self.totals = dict.fromkeys(TOTALS, 0)
         self.refused = Counter[str]()
+        self.winner_seq = 0
 
     def add_hooks(self, hooks: AdmissionHooks, part: str) -> None:
         """Add an application's hooks. Their exceptions count as failures of `part`."""
@@ -454,6 +456,7 @@ class Admission:
                 elif answer.loser is not None:
                     self.totals["superseded"] += 1
                     if not is_hidden(record):
+                        self.winner_seq = answer.seq
                         news.append(RecordSuperseded(record, answer.loser))
                 news.append(RecordStored(answer.seq, record, peer))
         finally:

@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from node.admission import PostedRecord
+from tests.api.feeds.records import wire
 from tests.api.live import live, post
 from tests.contracts.stores import LIMITS, TTL_MS, EvictingStore
 
@@ -103,6 +104,28 @@ async def test_a_value_that_changes_during_the_scan_is_listed(monkeypatch):
         async with in_each_pass(lambda: set_value(it.node, f"home/{next(numbers)}", "new")):
             page = json.loads(await body_of(await it.get("/v1/records?newest=1")))
         assert {record["raw"] for record in page["records"]} == {"new"}
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [["/v1/records?prefix=conf/&search=contested"], ["/v1/records", NDJSON], ["/conf/json?poll=1"]],
+    ids=str,
+)
+async def test_a_record_that_loses_its_id_during_the_scan_is_listed_by_its_winner(monkeypatch, request_):
+    monkeypatch.setattr("api.routes.selection.PIECE_RECORDS", 5)
+    monkeypatch.setattr("api.feeds.feed.CHUNK_RECORDS", 10)
+    async with live() as it:
+        stamps = count(it.node.wall_ms(), -1)
+
+        def replace():
+            stamp = next(stamps)
+            post(it.node, "filler", f"conf/{stamp}")
+            it.node.admit([wire("conf/contested", stamp), wire("other/contested", stamp)], "peer")
+
+        for _ in range(100):
+            replace()
+        async with in_each_pass(replace):
+            assert b'"x"' in await body_of(await it.get(*request_))
 
 
 @pytest.mark.parametrize("seed", range(8))

@@ -251,6 +251,8 @@ async def _stored(node: Node, wanted: WantedMessages, taken: bytes = b"") -> Asy
         yield taken
     del taken  # a retracted text must not stay in memory
     while wanted.feed.passed_seq < end_seq:
+        # The winner of a conflict may have replaced a record that was still to be read.
+        end_seq = max(end_seq, node.admission.winner_seq)
         chunk = wanted.feed.next_chunk(reservation.size_max)
         if chunk is not None:
             reservation.resize(len(chunk.data))
