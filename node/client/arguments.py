@@ -4,6 +4,7 @@ A member of `class Topic(str, Enum)` is a `str` for type checkers and for `+`. B
 `urlencode` turn it into `Topic.CHANGED`, which would end up in ids, queries and texts.
 """
 
+import inspect
 from collections.abc import Callable, Mapping
 from functools import wraps
 from types import FunctionType
@@ -18,8 +19,13 @@ def plain_text(given: _T) -> _T | str:
 
 
 def takes_plain_texts(cls: type[_T]) -> type[_T]:
-    """Apply `plain_text` to the arguments of the constructor and of each public method of a class."""
+    """Apply `plain_text` to the arguments of the constructor and of each public method of a class.
+
+    A generator function must do that itself, because `inspect` would not take its wrapper for one.
+    """
     for name, method in [*vars(cls).items()]:
+        if inspect.isgeneratorfunction(method):
+            continue
         if isinstance(method, FunctionType) and (name == "__init__" or not name.startswith("_")):
             setattr(cls, name, _converting(method))
     return cls
@@ -34,4 +40,5 @@ def _converting(method: Callable[..., object]) -> Callable[..., object]:
             kwargs["attributes"] = {plain_text(name): plain_text(text) for name, text in attributes.items()}
         return method(*map(plain_text, args), **kwargs)
 
+    # Setting `__signature__` would help `getfullargspec`, but disable `inspect.signature(eval_str=True)`.
     return call

@@ -14,7 +14,7 @@ from typing import IO, TYPE_CHECKING, Any, Literal
 from msgspec.structs import replace
 
 from node.client import lazy
-from node.client.arguments import takes_plain_texts
+from node.client.arguments import plain_text, takes_plain_texts
 from node.client.base_client import BaseClient
 from node.client.encoding import record_path, wait_query
 from node.client.ids import LearnedPrefix
@@ -232,6 +232,7 @@ class Client(BaseClient):
             NodeRefused: the node refused the request.
             NodeUnreachable: no node answered.
         """
+        since, search = plain_text(since), plain_text(search)
         for group in record_groups(self, since, Selection(prefix), search, last):
             yield from group
 
@@ -247,6 +248,7 @@ class Client(BaseClient):
 
         Unlike `list`, it raises NodeUnreachable if a later page comes from another node.
         """
+        since, search = plain_text(since), plain_text(search)
         yield from record_pages(self, since, Selection(prefix), search, last, stays=True)
 
     def get(self, id: str) -> ReceivedRecord | None:

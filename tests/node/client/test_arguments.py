@@ -1,5 +1,6 @@
 """Arguments that are no plain `str`, and subclasses and test doubles of watches."""
 
+import inspect
 import io
 from enum import Enum
 from pathlib import PurePosixPath
@@ -74,6 +75,20 @@ def test_addresses_tokens_and_settings_take_members_of_an_enum():
         for given in (token, member(token)):
             receipt = Client(member(node.url.removeprefix("http://")), token=given).post("hello")
             assert receipt.expires_at - receipt.time_stamp == 3_600_000
+
+
+def test_reflection_sees_signatures_and_generators(client):
+    assert inspect.signature(Client.set, eval_str=True).parameters["name"].annotation is str
+    assert inspect.isgeneratorfunction(Client.list)
+    with pytest.raises(TypeError, match="unknown"):
+        client.list(unknown=1)
+
+
+def test_listings_take_members_of_an_enum(client):
+    receipt = client.post("a needle", prefix="listed/")
+    options = {"since": member("1h"), "prefix": member("listed/"), "search": member("needle")}
+    assert [each.id for each in client.list(**options)] == [receipt.id]
+    assert [each.id for page in client.pages(**options) for each in page.records] == [receipt.id]
 
 
 def test_the_async_client_calls_a_double_of_watch_with_the_arguments_that_it_has():
