@@ -69,9 +69,9 @@ class Rabbit:
             process.wait()
 
     def control(self, *words):
-        """Run `rabbitmqctl`."""
+        """Run `rabbitmqctl`, and return its output."""
         command = [RABBIT.with_name("rabbitmqctl"), *words]
-        subprocess.run(command, env=self._environment, stdin=subprocess.DEVNULL, check=True)
+        return subprocess.check_output(command, env=self._environment, stdin=subprocess.DEVNULL, text=True)
 
     @contextmanager
     def channel(self):

@@ -8,6 +8,7 @@ A consumer's prefetch count cannot change, and without a consumer the broker may
 consumer stays, with a prefetch count of 1, and further messages are pulled with `basic.get` as `pace` allows.
 That happens only while the consumer has a message, so a spare command respects a single active consumer. If a
 queue refuses `basic.get`, as a quorum queue with a single active consumer does, the consumer takes them all.
+A stream refuses it too, and redelivers nothing. So that consumer begins at the offset of the first message.
 
 A quorum queue drops a message that has returned too often. Two rules keep waiting from causing that:
 
@@ -24,7 +25,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from queue import SimpleQueue
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
@@ -83,6 +84,7 @@ class QueueWorker:
         self._log_limit = LogLimit()
         self._has_warned_of_limit = False
         self._can_pull = True
+        self._next_consumer_arguments: dict[str, Any] = {}
         self._last_returned: list[Message] = []
 
     def serve(self) -> NoReturn:
@@ -95,16 +97,15 @@ class QueueWorker:
                     _declare(connection)
                     self._report(f"taking jobs from the queue videos at {self._address}; Ctrl-C stops")
                     self._log_limit = LogLimit()
-                    self._consume(connection.channel())
-                reason = "it has cancelled the consumer: consumer_timeout is over, or the queue is deleted"
+                    reason = self._consume(connection.channel())
             except (AMQPError, AMQPConnectorException, OSError) as error:
                 reason = _explained(error)
             self._say_why(reason)
             failures = 1 if time.monotonic() - began_s > _PAUSES_S[1] else failures + 1
             time.sleep(backoff_s(failures, *_PAUSES_S))
 
-    def _consume(self, channel: BlockingChannel) -> None:
-        """Work on messages until the broker cancels the consumer."""
+    def _consume(self, channel: BlockingChannel) -> str:
+        """Work on messages until a new consumer is needed, and return the reason."""
         returned = threading.Event()
         answers = SimpleQueue[_Answer]()
         in_hand: dict[int, Message] = {}  # by delivery tag
@@ -120,11 +121,16 @@ class QueueWorker:
                 threading.Thread(target=self._encoder.work, args=work_args, daemon=True).start()
 
         channel.basic_qos(prefetch_count=1 if self._can_pull else IN_HAND_MAX)
+        arguments, self._next_consumer_arguments = self._next_consumer_arguments, {}
+        deliveries = channel.consume("videos", arguments=arguments, inactivity_timeout=_TICK_S)
         try:
-            for pushed, properties, body in channel.consume("videos", inactivity_timeout=_TICK_S):
+            for pushed, properties, body in deliveries:
                 if pushed is not None and properties is not None and body is not None:
-                    if "x-stream-offset" in (properties.headers or {}):
-                        self._can_pull = False  # A stream would end the connection, and redeliver nothing.
+                    offset = (properties.headers or {}).get("x-stream-offset")
+                    if self._can_pull and offset is not None:
+                        self._can_pull = False
+                        self._next_consumer_arguments = {"x-stream-offset": offset}
+                        return f"they come from a stream; connecting again to take {IN_HAND_MAX} at once"
                     pushed_tag = pushed.delivery_tag
                     take(pushed_tag, properties, body)
                 may_pull = self._can_pull and pushed_tag in in_hand and time.monotonic() >= pull_at_s
@@ -151,6 +157,7 @@ class QueueWorker:
         finally:
             self._last_returned = list(in_hand.values())
             returned.set()
+        return "it has cancelled the consumer: consumer_timeout is over, or the queue is deleted"
 
     def _renew(
         self, channel: BlockingChannel, tag: int, properties: pika.BasicProperties, message: Message

@@ -168,6 +168,27 @@ def test_fifteen_messages_that_wait_for_room_hold_up_no_other(broker, moto, tmp_
         assert broker.results()[0]["video"]["file_path"] == "15.mp4"
 
 
+@pytest.mark.parametrize("kind", ["stream", "classic"])
+def test_a_message_from_a_stream_holds_up_no_other(broker, tmp_path, kind):
+    broker.declare({"videos": {"x-queue-type": kind}})
+    # A message keeps this header when it is moved from a stream to another queue.
+    properties = pika.BasicProperties(headers={"x-stream-offset": 7} if kind == "classic" else None)
+    gate = Gate(tmp_path)
+    gate.hold.touch()
+    with lone_node(*gate.options) as node, encoder(broker, node) as command:
+        put(node, "a.mp4", make("sound.mp4", Kind("-vn", seconds=1)))
+        gate.wait_running(1)
+        command.wait_for(TAKING)
+        # A stream gives a consumer only the messages after its start.
+        wait_until(lambda: "1" in broker.control("list_channels", "consumer_count").split(), "it consumes")
+        with broker.channel() as channel:
+            channel.basic_publish("", "videos", json.dumps(message("a.mp4")), properties)
+        broker.send(*range(20))
+        assert sorted(result["message"] for result in broker.results(20)) == [*range(20)]
+        gate.hold.unlink()
+        assert broker.results()[0]["status"] == "COMPLETED"
+
+
 def send_and_return(broker, body, returns, properties=None):
     """Put a message into the empty queue, and let consumers lose it."""
     with broker.channel() as channel:
