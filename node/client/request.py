@@ -40,6 +40,9 @@ LOCAL_SOURCE = "127.0.0.2"
 # A node answers `Prefer: health` with this header: `ok`, `full` or `isolated`.
 HEALTH_HEADER = "dayfly-health"
 
+# These are OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH.
+_NAME_MISMATCHES = (62, 64)
+
 
 def node_url(text: str) -> str:
     """Complete an address: `localhost` is `http://localhost:8080`, and `8081` is a local port."""
@@ -56,7 +59,11 @@ class BadOption(DayflyError, ValueError):
     """An address, a login or another argument cannot be used. The message never shows a secret."""
 
 
-class CertificateChanged(NodeUnreachable):
+class CertificateRefused(NodeUnreachable):
+    """A server answers, but the client does not trust its certificate."""
+
+
+class CertificateChanged(CertificateRefused):
     """The certificate is not the pinned one."""
 
 
@@ -247,7 +254,10 @@ def connect(address: NodeAddress, connection: http.client.HTTPConnection) -> soc
         return connection.sock
     except ssl.SSLCertVerificationError as error:
         why = f"the certificate of {address.label} is not trusted ({why_untrusted(error)})"
-        raise NodeUnreachable(f"{why}; name a file with trusted certificates in --ca") from None
+        fix = "name a file with trusted certificates in --ca"
+        if error.verify_code in _NAME_MISMATCHES:
+            fix = "use an address that it names, or renew it on that machine: dayfly init --certificate"
+        raise CertificateRefused(f"{why}; {fix}") from None
     except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
         why = "it closed the connection during the TLS handshake"
         raise NodeUnreachable(f"no node answers at {address.label} ({why})") from None
@@ -315,6 +325,13 @@ def no_answer(address: NodeAddress, error: Exception) -> NodeUnreachable:
     why = getattr(error, "strerror", None) or error
     kind = NodeSilent if isinstance(error, TimeoutError) else NodeUnreachable
     return kind(f"no node answers at {address.label} ({why}); start one with: dayfly up")
+
+
+def join_reasons(*reasons: str) -> str:
+    """Join error messages. One of several lines may end in a command to paste, which must stand alone."""
+    if any("\n" in reason for reason in reasons):
+        return "\n".join(reasons)
+    return "; ".join(reasons)
 
 
 def trouble_in(response: http.client.HTTPResponse) -> str:

@@ -12,7 +12,15 @@ from typing import TypeVar
 from node.client.encoding import with_query
 from node.client.policy import Patience, Step, decide
 from node.client.progress import NodeChoice, decode_event
-from node.client.request import BadOption, NodeAddress, NodeResponse, NodeSilent, lines
+from node.client.request import (
+    BadOption,
+    CertificateRefused,
+    NodeAddress,
+    NodeResponse,
+    NodeSilent,
+    join_reasons,
+    lines,
+)
 from node.client.transport import Repeat, Request, Transport
 from node.http_client.errors import UNREADABLE, NodeRefused, NodeUnreachable
 from node.http_client.media_types import JSON, NDJSON
@@ -80,12 +88,14 @@ class Streams:
 
     def _follow(self, session: Callable[[], Iterator[_T]]) -> Generator[_T]:
         addresses = self._addresses
+        causes: dict[str, str] = {}  # by node: what a person must mend to end this outage
+        causes_told = 0
         while not self._closed.wait(max(self._retry_at_s - time.monotonic(), 0)):
             self._choose_node()
+            label = self._address.label
             self._answered = False
             reason = ""
             asked_s = 0.0
-            cause = ""
             try:
                 yield from session()
             except (NodeRefused, NodeUnreachable) as error:
@@ -94,8 +104,9 @@ class Streams:
                     self._back_off()
                     raise
                 reason = str(error)
-                if isinstance(error, NodeRefused) and error.code == UNREADABLE:
-                    cause = f": {reason}"
+                is_unreadable = isinstance(error, NodeRefused) and error.code == UNREADABLE
+                if is_unreadable or isinstance(error, CertificateRefused):
+                    causes[label] = reason
                 if isinstance(error, NodeRefused) and not has_next:
                     asked_s = error.pause_s
             except BadOption:  # It is a ValueError, but another node would not help.
@@ -107,18 +118,25 @@ class Streams:
                 )
             if self._closed.is_set():
                 return
+            if self._answered:
+                causes.clear()
             health = self._transport.health
             if self._answered and len(self._candidates) > 1:
                 health.probe_soon(self._address)  # The end of a stream does not say whether its node lives.
             pause_s = self._back_off(asked_s)
             gives_up = self.choice.given_up and not self._wait_for_node
             if gives_up and health.best(addresses, self._candidates) is None:  # A name may have moved.
-                raise NodeUnreachable(reason)
+                causes[label] = reason
+                raise NodeUnreachable(join_reasons(*causes.values()))
+            has_news = not self.is_silent or len(causes) > causes_told
             # A node also ends a stream that is read too slowly. Then it answers the next attempt.
-            if pause_s and not (self._answered or self.is_silent):
+            if pause_s and has_news and not self._answered:
                 self.is_silent = True
-                nodes = ", ".join(each.node for each in addresses)
-                self.report(f"no node answers at {nodes}{cause}; trying again")
+                causes_told = len(causes)
+                outage = f"no node answers at {', '.join(each.node for each in addresses)}"
+                if causes:
+                    outage += f": {join_reasons(*causes.values())}"
+                self.report(join_reasons(outage, "trying again"))
 
     def _choose_node(self) -> None:
         health = self._transport.health

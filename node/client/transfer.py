@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from node.client.cancellation import sleep
 from node.client.policy import Patience, RequestError, Step, decide, pause_s
-from node.client.request import NodeAddress, NodeResponse, NodeSilent
+from node.client.request import NodeAddress, NodeResponse, NodeSilent, join_reasons
 from node.client.transport import Repeat, Request, Transport
 from node.http_client.errors import CATCHING_UP, NodeRefused, NodeUnreachable
 from node.http_client.media_types import NDJSON
@@ -161,7 +161,7 @@ class FileTransfer:
                 busy or (refusals[0].code == CATCHING_UP if refusals else self._is_gone())
             ):
                 deadline_s = time.monotonic() + STALL_S
-            failure = refusals[0] if refusals else NodeUnreachable("; ".join(map(str, errors)))
+            failure = refusals[0] if refusals else NodeUnreachable(join_reasons(*map(str, errors)))
             passing = [error for error in errors if _is_worth_waiting(error)]
             left_s = deadline_s - time.monotonic()
             if left_s <= 0 or not passing:

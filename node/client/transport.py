@@ -29,7 +29,7 @@ from node.client.health import NodeHealth, State
 from node.client.log import log_warning
 from node.client.policy import Patience, RequestError, Step, decide, is_busy, pause_s
 from node.client.pool import ConnectionPool
-from node.client.request import PAUSE_S, NodeAddress, NodeResponse, NodeSilent
+from node.client.request import PAUSE_S, NodeAddress, NodeResponse, NodeSilent, join_reasons
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.media_types import JSON
 
@@ -258,7 +258,7 @@ def _combined(errors: Sequence[tuple[str, RequestError]]) -> RequestError:
     refusals = [(node, error) for node, error in errors if isinstance(error, NodeRefused)]
     silences = [str(error) for _, error in errors if isinstance(error, NodeUnreachable)]
     if not refusals:
-        return NodeUnreachable("; ".join(silences))
+        return NodeUnreachable(join_reasons(*silences))
     (_, chosen), *others = sorted(refusals, key=lambda each: not each[1].is_uncertain)
-    chosen.args = ("; ".join([str(chosen), *(f"{node} {refused}" for node, refused in others), *silences]),)
+    chosen.args = (join_reasons(str(chosen), *(f"{node} {refused}" for node, refused in others), *silences),)
     return chosen

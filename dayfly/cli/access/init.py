@@ -94,7 +94,8 @@ def _renew() -> None:
         end("this machine is not set up; type: dayfly init", EXIT_REFUSED)
     renewed = renew_certificate(file)
     click.echo("\n".join([plain(f"Renewed: {renewed}"), *_fingerprint(renewed)]))
-    click.echo("Restart the node. Logins go on working; give phones, browsers and curl the new file.")
+    click.echo("Restart the node, and give the new file to phones, browsers, curl and --ca.")
+    click.echo("Logins go on working, but a new address needs a new `dayfly login`.")
 
 
 def _fingerprint(certificate: Path | None) -> list[str]:

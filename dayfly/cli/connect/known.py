@@ -79,7 +79,8 @@ def require_pinned(login: Login, der: bytes) -> None:
         raise CertificateChanged(
             f"the certificate of {login.url} has changed since the login, so nothing was sent.\n"
             f"Its SHA-256 fingerprint is now\n{fingerprint_of(der)}\n"
-            f"If it was replaced on purpose, type:\ndayfly logout {login.url} && dayfly login {login.url}"
+            "If it was replaced on purpose, or another of your nodes has this address now:\n"
+            f"dayfly logout {login.url} && dayfly login {login.url}"
         )
 
 

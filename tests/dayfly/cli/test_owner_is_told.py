@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from dayfly import Client, NodeUnreachable
 from dayfly.cli.connect.logins import logins_path
 from dayfly.running.local import nodes_folder, running_nodes
 from node.http_client.connection import fingerprint_of
@@ -21,7 +22,7 @@ from tests.api.nodes import lone_node
 from tests.dayfly.cli.login_home import home, run  # noqa: F401 - `home` is an autouse fixture
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.foreign import need
-from tests.processes import ROOT, wait_until
+from tests.processes import ROOT, free_port, wait_until
 
 DAY_MS = 86_400_000
 
@@ -129,8 +130,45 @@ def test_a_login_survives_a_renewal_but_no_other_key(tmp_path, monkeypatch):
         kept.write_bytes(ssl.PEM_cert_to_DER_cert(Path("https.crt").read_text()))
         for user in ("new", "earlier"):
             assert "has changed" in run_as(user, "post", "c").stderr
+            for command in ("list", "watch"):
+                said = run_as(user, command, "--node", f"{url},{free_port()}").stderr
+                assert f"dayfly logout {url} && dayfly login {url}" in said.splitlines()
             assert run_as(user, "logout").exit_code == 0
             assert not [path for path in (tmp_path / user).rglob("*") if path.is_file()]
+
+
+def test_a_certificate_for_another_address_needs_a_renewal():
+    write_certificate(new_private_key())
+    with https_node(host="127.0.0.3") as node:
+        client = Client(f"https://127.0.0.3:{node.port}", ca=Path("https.crt"))
+        with pytest.raises(NodeUnreachable, match="dayfly init --certificate"):
+            client.post("hello")
+
+
+def test_a_watch_tells_of_a_certificate_that_prolongs_an_outage():
+    def wait_for_reports(count):
+        wait_until(lambda: watch.next(0) is None and len(said) >= count, f"report {count} has come")
+
+    said = []
+    write_certificate(new_private_key())
+    shutil.copy("https.crt", "trusted.crt")
+    with https_node("--write-token", "right") as node:
+        urls = [f"https://127.0.0.1:{port}" for port in (node.port, free_port())]
+        with Client(*urls, token="right", ca=Path("trusted.crt")).watch(wait_for_node=True) as watch:
+            watch.report = said.append
+            node.kill()
+            wait_for_reports(1)
+            write_certificate(new_private_key())
+            node.start()
+            wait_for_reports(2)
+            Path("https.crt").replace("trusted.crt")
+            wait_for_reports(3)
+            node.kill()
+            wait_for_reports(4)
+    outage, refusal, recovery, next_outage = said
+    assert outage == next_outage == f"no node answers at {', '.join(urls)}; trying again"
+    assert f"the certificate of {urls[0]} is not trusted" in refusal
+    assert recovery == f"{urls[0]} answers again"
 
 
 @pytest.mark.heavy
