@@ -7,6 +7,7 @@ from typing import Literal, Self
 
 import msgspec
 
+from node.client.arguments import plain_text
 from node.client.encoding import (
     decoded_text,
     is_small_utf8,
@@ -135,7 +136,14 @@ class BaseClient:
             repeat = Repeat.AFTER_FAILURE
         else:
             repeat = Repeat.NEVER
-        request = Request(method, path, body, given, repeat, is_long="?wait=" in path or "&wait=" in path)
+        request = Request(
+            plain_text(method),
+            plain_text(path),
+            body,
+            given,
+            repeat,
+            is_long="?wait=" in path or "&wait=" in path,
+        )
         with self.transport.ask(
             self.addresses, request, self._timeout_s, in_order=self._in_order
         ) as response:

@@ -6,6 +6,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
+from node.client.arguments import plain_text
 from node.client.transfer import FileTransfer
 from node.http_client.errors import NodeUnreachable
 from node.http_client.media_types import OCTETS
@@ -24,7 +25,7 @@ def wait_query(
         return {}
     most_s = min(_NODE_WAIT_S_MAX, transfer.timeout_s * 0.8)
     wait_s = most_s if wait_s is None else min(wait_s, most_s)
-    return {"wait": str(wait), "timeout": f"{round(wait_s * 1000)}ms"}
+    return {"wait": str(plain_text(wait)), "timeout": f"{round(wait_s * 1000)}ms"}
 
 
 def held_line(id: str, manifest: Manifest, attributes: Mapping[str, str], renew: bool = False) -> BatchFile:

@@ -9,6 +9,7 @@ from uuid import NAMESPACE_OID, UUID, uuid4, uuid5
 
 import msgspec
 
+from node.client.arguments import plain_text
 from node.client.encoding import attribute_headers, record_path, with_query
 from node.client.request import LISTING_LIMIT, BadOption, NodeResponse
 from node.client.series import (
@@ -68,7 +69,7 @@ class When(msgspec.Struct, frozen=True):
 
         grace = None if self.grace is None else _span("grace", self.grace)
         return {
-            "cron": self.cron,
+            "cron": plain_text(self.cron),
             "grace": grace,
             "tz": local_zone() if self.tz is None else self.tz,
             **query,
@@ -85,12 +86,13 @@ class RunFacts(msgspec.Struct, frozen=True):
 
     def rid(self) -> str:
         """Return the id as a UUID, which is what nodes take. Without an id, return a new one."""
-        if not self.id:
+        id = plain_text(self.id)
+        if not id:
             return str(uuid4())
         try:
-            return str(UUID(str(self.id)))
+            return str(UUID(str(id)))
         except ValueError:
-            return str(uuid5(NAMESPACE_OID, ascii(self.id)))
+            return str(uuid5(NAMESPACE_OID, ascii(id)))
 
     def took(self) -> str | None:
         """Return the run time as nodes take it. Raises BadOption."""
@@ -102,7 +104,7 @@ class RunFacts(msgspec.Struct, frozen=True):
 
     def exit(self) -> int | str | None:
         """Return the signal's name, or else the exit code. Raises BadOption."""
-        given = self.signal or self.exit_code
+        given = plain_text(self.signal) or self.exit_code
         try:
             return None if given is None else exit_of(str(given))
         except ValueError as error:
@@ -329,7 +331,7 @@ def _ignored_warning(when: When, plan: Plan) -> str:
 
 def _failures(count: int | str) -> int:
     try:
-        return failures_of(str(count).strip())
+        return failures_of(str(plain_text(count)).strip())
     except ValueError as error:
         raise BadOption(f"--failures: {error}") from None
 
@@ -343,6 +345,6 @@ def _has_left_out_failure(error: BadOption | NodeRefused) -> bool:
 
 def _span(option: str, span: object) -> str:
     try:
-        return span_text(str(span))
+        return span_text(str(plain_text(span)))
     except BadOption as error:
         raise BadOption(f"--{option}: {error}") from None

@@ -14,7 +14,7 @@ from typing import IO, TYPE_CHECKING, Any, Literal
 from msgspec.structs import replace
 
 from node.client import lazy
-from node.client.arguments import plain_text, takes_plain_texts
+from node.client.arguments import plain_text
 from node.client.base_client import BaseClient
 from node.client.encoding import record_path, wait_query
 from node.client.ids import LearnedPrefix
@@ -41,7 +41,6 @@ POSTED_SPAN_MS = 1500
 POSTED_MAX = 100_000
 
 
-@takes_plain_texts
 class Client(BaseClient):
     """Posts, lists and watches records over HTTP, through one or more nodes of a cluster.
 
@@ -69,7 +68,7 @@ class Client(BaseClient):
     ) -> None:
         if not nodes:
             raise ValueError("give the address of at least one node")
-        addresses = [NodeAddress(node_url(node), user, token, ca) for node in nodes]
+        addresses = [NodeAddress(node_url(plain_text(node)), user, token, ca) for node in nodes]
         super().__init__(addresses, RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s)
         self._prefix = LearnedPrefix()
         self._posted = deque[Receipt](maxlen=POSTED_MAX)  # A later watch does not take these for new.
@@ -232,7 +231,6 @@ class Client(BaseClient):
             NodeRefused: the node refused the request.
             NodeUnreachable: no node answered.
         """
-        since, search = plain_text(since), plain_text(search)
         for group in record_groups(self, since, Selection(prefix), search, last):
             yield from group
 
@@ -248,7 +246,6 @@ class Client(BaseClient):
 
         Unlike `list`, it raises NodeUnreachable if a later page comes from another node.
         """
-        since, search = plain_text(since), plain_text(search)
         yield from record_pages(self, since, Selection(prefix), search, last, stays=True)
 
     def get(self, id: str) -> ReceivedRecord | None:
@@ -377,7 +374,13 @@ class Client(BaseClient):
         )
         run = RunFacts(run_id, run_time, exit_code, signal)
         return self._checks.expect(
-            name=name, when=when, raw=raw, failure=failure, attributes=attributes or {}, ttl=ttl, run=run
+            name=plain_text(name),
+            when=when,
+            raw=raw,
+            failure=failure,
+            attributes=attributes or {},
+            ttl=ttl,
+            run=run,
         )
 
     def define(
@@ -413,7 +416,7 @@ class Client(BaseClient):
             failures=failures,
             keep_output=keep_output,
         )
-        return self._checks.define(name, when, raw, attributes or {}, ttl)
+        return self._checks.define(plain_text(name), when, raw, attributes or {}, ttl)
 
     def report(
         self,
@@ -428,7 +431,7 @@ class Client(BaseClient):
         """Report under the stored definition, as `expect` does. Without one, the code is `not-found`."""
         from node.client.checks import RunFacts  # slow import
 
-        self._checks.report(name, failure, RunFacts(run_id, run_time, exit_code, signal))
+        self._checks.report(plain_text(name), failure, RunFacts(run_id, run_time, exit_code, signal))
 
     def check(self, name: str) -> lazy.CheckDetail:
         """Return a check with its runs. If there is none of that name, the code is `not-found`."""
@@ -499,7 +502,8 @@ class Client(BaseClient):
         from node.client.transfer import FileTransfer
         from node.client.upload import FileMetadata, FileSender, UploadLocations
 
-        name = name or (str(file) if isinstance(file, str | Path) else id)
+        file, id, type = plain_text(file), plain_text(id), plain_text(type)
+        name = plain_text(name) or (str(file) if isinstance(file, str | Path) else id)
         name = sent_name(name or new_id(_now_ms()))
         metadata = FileMetadata(name, id, attributes or {}, ttl, key_file, version)
         transfer = FileTransfer(self.addresses, self._timeout_s, on_progress, self.transport)
@@ -535,7 +539,7 @@ class Client(BaseClient):
         transfer = FileTransfer(self.addresses, self._timeout_s, on_progress, self.transport)
         file = transfer.retry(lambda: transfer.availability(id, newest=not exact))
         if isinstance(to, str | Path):
-            save_file(transfer, file, destination(to, file.name), force)
+            save_file(transfer, file, destination(plain_text(to), file.name), force)
         else:
             write_file(transfer, file, to)
         return file

@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from node.client.arguments import plain_text
 from node.client.encoding import attribute_headers, decoded_text, with_query
 from node.client.request import LISTING_LIMIT, BadOption, NodeResponse
 from node.http_client.errors import NodeRefused
@@ -211,7 +212,7 @@ def _text(raw: str | bytes) -> str:
 
 def span_text(span: str | float) -> str:
     """Return a duration with a unit. The node would read a bare number, or `10am`, as a point in time."""
-    text = str(span).strip()
+    text = str(plain_text(span)).strip()
     try:
         duration_s(text, math.inf)
     except ValueError as error:

@@ -7,6 +7,7 @@ import math
 from collections.abc import Mapping
 from pathlib import Path
 
+from node.client.arguments import plain_text
 from node.client.request import BadOption
 from node.inputs.duration import duration_s
 from node.settings.key_files import KeyFileError
@@ -16,10 +17,10 @@ from validator import write_label
 
 def stored_attributes(attributes: Mapping[str, str], ttl: str | int | None) -> dict[str, str]:
     """Return the attributes as a node stores them, with the TTL in whole seconds. Raises BadOption."""
-    stored = dict(attributes)
+    stored = {plain_text(name): plain_text(text) for name, text in dict(attributes).items()}
     try:
         if ttl is not None:
-            stored["ttl"] = str(round(duration_s(str(ttl), math.inf)))
+            stored["ttl"] = str(round(duration_s(str(plain_text(ttl)), math.inf)))
         write_label(stored)
     except ValueError as error:
         raise BadOption(str(error)) from None

@@ -20,6 +20,7 @@ from urllib.parse import quote, urlencode
 
 from msgspec.structs import replace
 
+from node.client.arguments import plain_text
 from node.client.batches import held_line, post_batch, wait_query
 from node.client.cancellation import sleep
 from node.client.encoding import attribute_headers, record_path
@@ -212,7 +213,8 @@ class FileSender:
         tus = TusUpload(self._ask, self.file.manifest.size)
         query = {"id": self.metadata.id} | self._mode_and_time()
         if self._needs_others():
-            query |= {"wait": str(self.wait), "timeout": "0s"}  # ask them to fetch it, but answer at once
+            # The other nodes are asked to fetch the file, but the response does not wait for them.
+            query |= {"wait": str(plain_text(self.wait)), "timeout": "0s"}
         path, manifest = f"/v1/uploads?{urlencode(query)}", self.file.manifest
         headers = self.metadata.headers(manifest)
         everything = repr((self.transfer.address.node, path, headers, manifest))

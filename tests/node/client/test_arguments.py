@@ -1,7 +1,9 @@
 """Arguments that are no plain `str`, and subclasses and test doubles of watches."""
 
+import hashlib
 import inspect
 import io
+import re
 from enum import Enum
 from pathlib import PurePosixPath
 from unittest.mock import patch
@@ -9,7 +11,7 @@ from uuid import UUID
 
 import pytest
 
-from dayfly import AsyncClient, Client, ValueWatch, run_node
+from dayfly import AsyncClient, Client, NodeRefused, ValueWatch, run_node
 
 
 def member(text):
@@ -77,8 +79,76 @@ def test_addresses_tokens_and_settings_take_members_of_an_enum():
             assert receipt.expires_at - receipt.time_stamp == 3_600_000
 
 
+class Unformattable(str, Enum):  # noqa: UP042 - a `StrEnum` formats as its text
+    def __str__(self, *_):
+        pytest.fail(f"{self.value!r} was formatted without `plain_text`")
+
+    __format__ = __str__
+
+
+def unformattable(given):
+    if isinstance(given, str):
+        return Unformattable("Word", {"MEMBER": given}).MEMBER
+    if isinstance(given, dict):
+        return {unformattable(name): unformattable(text) for name, text in given.items()}
+    if isinstance(given, list):
+        return [*map(unformattable, given)]
+    return given
+
+
+@pytest.mark.parametrize("prefix", ["each/", "each-"])
+def test_no_text_argument_of_any_method_is_formatted(client, tmp_path, prefix):
+    """Each method gets all its text arguments, so a new argument fails here until it has a sample."""
+    (tmp_path / "in").write_text("tea")
+    samples = {
+        **dict.fromkeys(["raw", "search", "failure", "run_id"], "tea"),
+        **dict.fromkeys(["ttl", "since", "delay", "grace", "remind", "duration"], "1h"),
+        **dict.fromkeys(["name", "names"], f"{prefix}name"),
+        "texts": ["tea"],
+        "ids": ["tea"],
+        "id": f"{prefix}1",
+        "prefix": prefix,
+        "signature": hashlib.md5(b"tea").hexdigest(),
+        "attributes": {"title": "Tea"},
+        "wait": "all",
+        "within": None,
+        "cron": "0 3 * * *",
+        "tz": "UTC",
+        "failures": "2",
+        "signal": "TERM",
+        "file": str(tmp_path / "in"),
+        "to": str(tmp_path / "out"),
+        "type": "text/csv",
+        "path": "/v1/node",
+    }
+    special = {
+        "retract": {"id": f"{prefix}tea", "signature": None},
+        "retract_series": {"name": f"{prefix}other"},
+    }
+    client.set(f"{prefix}other", "tea")
+    # In the order of their definition, each method finds what an earlier one has made.
+    for name in [name for name in vars(Client) if not name.startswith("_")]:
+        method = getattr(client, name)
+        given = samples | special.get(name, {})
+        arguments = {
+            each.name: unformattable(given[each.name])
+            for each in inspect.signature(method).parameters.values()
+            if re.search(r"\bstr\b|Literal", str(each.annotation))
+        }
+        if name == "video":
+            with pytest.raises(NodeRefused):
+                method(**arguments)
+        elif name.startswith("watch"):
+            with method(**arguments) as watch:
+                assert watch.next(30)
+        elif inspect.isgenerator(result := method(**arguments)):
+            assert list(result)
+    assert (tmp_path / "out").read_text() == "tea"
+
+
 def test_reflection_sees_signatures_and_generators(client):
     assert inspect.signature(Client.set, eval_str=True).parameters["name"].annotation is str
+    assert inspect.getfullargspec(Client.set).args == ["self", "name", "raw"]
     assert inspect.isgeneratorfunction(Client.list)
     with pytest.raises(TypeError, match="unknown"):
         client.list(unknown=1)
