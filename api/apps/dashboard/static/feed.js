@@ -1,5 +1,5 @@
-// The list of records, newest first. The WebSocket brings new records, which are drawn once for each
-// animation frame. The node is asked for older ones when the user scrolls down, and for all that match a
+// The list of records, newest first. The WebSocket brings new records, which are drawn in batches if
+// they are many. The node is asked for older ones when the user scrolls down, and for all that match a
 // search. A series has one row, with its newest value, except in a search. ntfy's "clear" and "delete" have
 // no row.
 
@@ -26,6 +26,8 @@ const PAGE = 100;
  * next frame.
  */
 const ROWS_PER_FRAME = 60;
+/** The time between two batches in a stream of records. Moving a full list in every frame takes a whole core. */
+const BATCH_MS = 250;
 /** The shortest time between two announcements to screen readers. */
 const SAY_MS = 5000;
 const TICK_MS = 1000;
@@ -45,13 +47,15 @@ export class Feed {
     this.node = node;
     this.entries = []; // newest first
     this.waiting = []; // new records without a row yet
-    this.held = []; // records that arrived while the list was paused or scrolled down
+    this.held = []; // records that wait for the next batch, or while the list is paused or scrolled down
     this.byDigest = new Map(); // of all records in these three lists
     this.newest = new Map(); // by name: the entry of the newest value in these lists
     this.shown = new Map(); // by name: the entry with the row, which is older while the list stands still
     this.older = null; // the cursor before which the older records begin, or null if there are none
     this.request = null; // an AbortController while older records are loaded
     this.gone = new Set(); // ids and digests that were removed meanwhile
+    this.batching = false; // whether a batch was drawn within BATCH_MS
+    this.batchDue = false; // whether records have come or gone since then
     this.paused = false;
     this.pressed = false; // whether a pointer is down in the list
     this.selected = false; // whether text in the list is selected
@@ -96,11 +100,11 @@ export class Feed {
       if (record.attributes?.ends === "delete") this.#ended(record);
       if (!isValue(record) || this.#isOutdated(record)) continue;
       const ageMs = record.time_stamp >= this.caughtUpAt ? Math.max(0, now - record.time_stamp) : null;
-      (this.#holds() ? this.held : this.waiting).push(this.#entry(record, ageMs));
+      this.held.push(this.#entry(record, ageMs));
       this.unsaid += 1;
     }
     this.#bound();
-    this.#draw();
+    this.#drawBatch();
   }
 
   remove(digest) {
@@ -110,7 +114,7 @@ export class Feed {
     const wasNewest = this.newest.get(entry.name) === entry;
     this.#discard(entry);
     if (wasNewest && (entry.record.attributes.series || entry.view?.summary)) this.#fallBack(entry.name);
-    this.#draw();
+    this.#drawBatch();
   }
 
   retracted(id) {
@@ -258,6 +262,18 @@ export class Feed {
     }
   }
 
+  /** Draw at once after a quiet time, and otherwise when BATCH_MS has passed. */
+  #drawBatch() {
+    this.batchDue = this.batching;
+    if (this.batching) return;
+    this.batching = true;
+    this.#draw();
+    setTimeout(() => {
+      this.batching = false;
+      if (this.batchDue) this.#drawBatch();
+    }, BATCH_MS);
+  }
+
   #draw() {
     this.frame ??= requestAnimationFrame(() => {
       this.frame = undefined;
@@ -338,7 +354,7 @@ export class Feed {
   }
 
   #count() {
-    const [shown, held] = [this.entries.length, this.held.length];
+    const [shown, held] = [this.entries.length, this.#holds() ? this.held.length : 0];
     const isEmpty = this.loaded && this.older === null && this.byDigest.size === 0;
     if (shown || this.loaded) put($("feed-count"), `${count(shown)} shown`);
     else put($("feed-count"), this.failed ? "" : "Searching …");

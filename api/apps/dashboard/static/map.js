@@ -12,8 +12,11 @@ const WIDTH = 360;
 const LINE = 15;
 const LINE_CHARS = 14;
 const PULSE_MS = 500;
-/** The shortest time between two dots on one connection, also if hundreds of records arrive in a second. */
-const PULSE_EVERY_MS = 150;
+/**
+ * A stream of records gets one dot in each period of this length. All connections share the periods, so the
+ * browser has no frames to draw for most of the time.
+ */
+const STREAM_PERIOD_MS = 3000;
 
 const SVG = "http://www.w3.org/2000/svg";
 const still = matchMedia("(prefers-reduced-motion: reduce)");
@@ -28,7 +31,7 @@ export class Map {
     this.layers = ["ring", "links", "pulses", "nodes"].map((name) =>
       this.svg.appendChild(make("g", { class: name })),
     );
-    this.pulsedAt = new globalThis.Map();
+    this.lastRecordAt = new globalThis.Map(); // by connection and direction
     new IntersectionObserver(() => this.nodes && this.fit()).observe(svg);
   }
 
@@ -179,10 +182,13 @@ export class Map {
   #pulse(from, to) {
     if (still.matches || document.hidden || this.svg.classList.contains("grid")) return;
     const linked = [from, to].every(({ state }) => state === "up" || state === "self");
+    if (!linked) return;
     const now = performance.now();
     const link = `${from.key} ${to.key}`;
-    if (!linked || now - (this.pulsedAt.get(link) ?? -Infinity) < PULSE_EVERY_MS) return;
-    this.pulsedAt.set(link, now);
+    const last = this.lastRecordAt.get(link) ?? -Infinity;
+    this.lastRecordAt.set(link, now);
+    const isStream = now - last < PULSE_MS;
+    if (isStream && Math.floor(now / STREAM_PERIOD_MS) === Math.floor(last / STREAM_PERIOD_MS)) return;
     const [a, b] = [this.places.get(from.key), this.places.get(to.key)];
     const dot = make("circle", { r: 4 });
     this.layers[2].append(dot);
