@@ -26,7 +26,7 @@ def test_a_row_shows_title_priority_and_tags(demo: Cluster, open_tab: OpenTab) -
     post(
         demo.nodes[1],
         "label/1",
-        title="Door",
+        title="Hatch",
         priority="high",
         tags="garage, night",
         click="https://example.org/",
@@ -38,13 +38,13 @@ def test_a_row_shows_title_priority_and_tags(demo: Cluster, open_tab: OpenTab) -
         post(demo.nodes[1], f"level/{sent}", priority=sent)
         badge = tab.row(f"level/{sent}").locator(f".priority[data-priority={name}]")
         expect(badge).to_have_text(name)
-    assert tab.row("label/1").locator(".label > *").all_inner_texts() == ["high", "Door", "garage", "night"]
+    assert tab.row("label/1").locator(".label > *").all_inner_texts() == ["high", "Hatch", "garage", "night"]
     link = tab.row("label/1").locator(".label a")
     assert (link.get_attribute("href"), link.get_attribute("rel")) == ("https://example.org/", "noopener")
     assert tab.row("label/2").locator(".label > *").all_inner_texts() == ["Trap"]
     assert tab.row("label/2").locator("a:visible").count() == 0
     expect(tab.row("label/3").locator(".label")).to_be_hidden()
-    tab.page.fill("#feed-search", "door")
+    tab.page.fill("#feed-search", "hatch")
     expect(tab.page.locator(".row:visible")).to_have_count(1)
 
 

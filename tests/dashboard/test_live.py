@@ -63,8 +63,14 @@ def test_a_page_goes_on_after_its_node_came_back_without_loss_or_doubles(
     tab.wait_rows("again/", 3)
     for number in (1, 2, 3):
         tab.wait_rows(f"again/{number}", 1)
-    ids = tab.page.locator(".row .id").all_inner_texts()
-    assert len(ids) == len(set(ids)) == len(node.listing())
+    # The page loads its list again when it learns that the node is ready, which may be just now.
+    tab.page.wait_for_function(
+        """count => {
+            const ids = [...document.querySelectorAll(".row .id")].map(id => id.textContent);
+            return ids.length === count && new Set(ids).size === count;
+        }""",
+        arg=len(node.listing()),
+    )
     assert tab.page.evaluate("window.notReloaded") is True
     expect(map_node).to_have_attribute("aria-label", re.compile(r"^cedar: .*, up$"))
     onlooker.page.wait_for_function("() => document.getElementById('health').dataset.state === 'up'")
