@@ -33,7 +33,15 @@ from node.client.value_watch import NamedValueWatch
 from node.delivery.failure import Failure
 from node.delivery.sink import Sink
 from node.inputs.names import plain
-from node.process.terminal import EXIT_INTERRUPTED, EXIT_REFUSED, end, first_error, json_escaper, tell
+from node.process.terminal import (
+    EXIT_INTERRUPTED,
+    EXIT_REFUSED,
+    end,
+    first_error,
+    json_escaper,
+    tell,
+    tell_lines,
+)
 from node.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS, has_lost_reader
 from validator.series import name_in
 
@@ -78,7 +86,7 @@ def run_watch(
         why = getattr(error, "strerror", None) or error
         end(f"--state: cannot continue from {state} ({why}); delete the file to start again", EXIT_REFUSED)
     watch = client.watch(since=since, prefix=selection.prefixes, names=[*selection.names], resume=resume)
-    watch.report = tell
+    watch.report = tell_lines
     # Any other `since` is not saved: the next run has it on its command line, perhaps with a typo corrected.
     progress = Progress(watch.state() if since == "now" else resume)
     _run(_WatchRun(AsyncWatch(watch), progress, file, as_json), sink, beside)
@@ -89,7 +97,7 @@ def run_current(
 ) -> None:
     """Do what `run_watch` does, for the current value of each name: at the start, and at each change."""
     watch = NamedValueWatch(client.addresses, selection, client.transport, RESPONSE_TIMEOUT_S)
-    watch.report = tell
+    watch.report = tell_lines
     _run(_WatchRun(_CurrentValues(watch), Progress(None), None, as_json), sink, None)
 
 

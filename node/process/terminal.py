@@ -17,9 +17,8 @@ EXIT_INTERRUPTED = 130  # 128 + SIGINT
 
 def end(message: str, code: int) -> NoReturn:
     """Print an error to stderr, and exit."""
-    shown = "\n".join(map(plain, message.split("\n")))  # it may contain text of another program
     try:
-        print(f"dayfly: {shown}", file=sys.stderr, flush=True)
+        tell_lines(message)
     except OSError:  # nobody can read the error, but the exit code still tells what happened
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())  # or the flush at exit fails too
     sys.exit(code)
@@ -28,6 +27,12 @@ def end(message: str, code: int) -> NoReturn:
 def tell(sentence: str) -> None:
     """Print one line to stderr."""
     sys.stderr.write(f"dayfly: {plain(sentence)}\n")
+
+
+def tell_lines(message: str) -> None:
+    """Print a message to stderr, and keep its line breaks."""
+    shown = "\n".join(map(plain, message.split("\n")))  # it may contain text of another program
+    print(f"dayfly: {shown}\n", end="", file=sys.stderr, flush=True)
 
 
 def warn(sentence: str) -> None:

@@ -23,6 +23,7 @@ from tests.dayfly.cli.login_home import home, run  # noqa: F401 - `home` is an a
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.foreign import need
 from tests.processes import ROOT, free_port, wait_until
+from tests.programs import running
 
 DAY_MS = 86_400_000
 
@@ -125,7 +126,12 @@ def test_a_login_survives_a_renewal_but_no_other_key(tmp_path, monkeypatch):
         assert earlier.read_text() == stored
         assert run_as("new", "login", url, "--token", "right").exit_code == 0
 
-        restart(new_private_key(), 3)
+        watch = [*COMMAND, "watch", "--since", "all", "--node", f"{url},{free_port()}"]
+        with running(*watch, XDG_STATE_HOME=str(tmp_path / "new")) as it:
+            wait_until(lambda: '"raw"' in it.log.read_text(), "the watch has begun")
+            restart(new_private_key(), 3)
+            wait_until(lambda: "dayfly logout" in it.log.read_text(), "the watch gives advice")
+            assert f"dayfly logout {url} && dayfly login {url}" in it.log.read_text().splitlines()
         (kept,) = (tmp_path / "earlier").rglob("*.der")
         kept.write_bytes(ssl.PEM_cert_to_DER_cert(Path("https.crt").read_text()))
         for user in ("new", "earlier"):
