@@ -1,1 +1,1 @@
-VERSION = "0.10.0"
+VERSION = "0.11.0.dev0"

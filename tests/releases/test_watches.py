@@ -22,7 +22,7 @@ with Client(sys.argv[1]).watch(since="all", resume=resume) as watch:
 """
 
 
-@pytest.mark.parametrize("release", ["0.1.0", "1ab1b01", "0.2.0", "37ad6a8f", None, "59659068"])
+@pytest.mark.parametrize("release", ["0.1.0", "1ab1b01", "0.2.0", "37ad6a8f", "0.9.0", None, "59659068"])
 def test_an_earlier_node_serves_both_kinds_of_watch(release, tmp_path):
     with cluster() as c:
         c.code = unpack(tmp_path, release)
