@@ -37,17 +37,23 @@ class PointView(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
 
 class PlotView(msgspec.Struct, frozen=True, omit_defaults=True):
     """The oldest point comes first. `unit` is that of the newest number, such as `%` in `79%`. Values that
-    are not numbers, or have another unit, are left out."""
+    are not numbers, or have another unit, are left out.
+
+    With the parameter `points`, `left_out` is the number of those values, and `more` is true if the series
+    also has older values than the 100,000 that were read."""
 
     points: list[PointView]
     unit: str = ""
+    left_out: int = 0
+    more: bool = False
 
 
 _NAME = ID._replace(name="name", text="Name of the series, percent-encoded.")
 _POINTS = Parameter(
     "points",
     "query",
-    f"Maximum number of points, by default {POINTS_DEFAULT}. With it, points have the times of their values.",
+    f"Maximum number of points, by default {POINTS_DEFAULT}. With it, points have the times of their values, "
+    "and the response says what is left out.",
     {"type": "integer", "minimum": 1, "maximum": POINTS_MAX},
 )
 
@@ -90,18 +96,23 @@ def _parse_points(text: str | None) -> int:
 async def _plot(node: Node, name: str, points_max: int) -> PlotView:
     spans = Spans(points_max)
     unit: str | None = None
-    for piece in node.series.history_slices(name, count_max=VALUES_MAX):
+    count = plotted = 0
+    # One value beyond the limit shows whether there are more.
+    for piece in node.series.history_slices(name, count_max=VALUES_MAX + 1):
         for record in piece:
+            count += 1
             number = number_in(record.raw)
-            if number is None:
+            if number is None or count > VALUES_MAX:
                 continue
             value, its_unit = number
             if unit is None:
                 unit = its_unit
             if its_unit == unit:
                 spans.add(record.time_stamp, value)
+                plotted += 1
         await trio.lowlevel.checkpoint()
-    return PlotView(spans.points(), unit or "")
+    left_out = min(count, VALUES_MAX) - plotted
+    return PlotView(spans.points(), unit or "", left_out, more=count > VALUES_MAX)
 
 
 class Spans:

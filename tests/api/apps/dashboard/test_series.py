@@ -6,6 +6,7 @@ from api.apps.series.plot import POINTS_DEFAULT, Spans
 from node.apps.values.number import number_in
 from tests.api.apps.dashboard.sample_values import NUMBERS, TEXTS, values
 from tests.api.nodes import lone_node
+from tests.processes import cluster
 
 
 @pytest.fixture(scope="module", name="node")
@@ -48,6 +49,22 @@ def test_a_plot_has_only_the_unit_of_the_newest_number(node):
         node.ask("PUT", "/v1/series/unit/used", raw)
     plot = node.get("/v1/plots/unit/used")
     assert (plot["unit"], [point["high"] for point in plot["points"]]) == ("G", [1.1, 1.5])
+    assert set(plot) == {"points", "unit"}
+    assert node.get("/v1/plots/unit/used?points=9")["left_out"] == 2
+
+
+@pytest.mark.parametrize(
+    ("limit", "said"),
+    [(4, (9, 1, None)), (3, (2, 1, True))],
+)
+def test_a_plot_says_that_older_values_are_beyond_its_limit(limit, said):
+    with cluster() as c:
+        c.constants["api.apps.series.plot.VALUES_MAX"] = limit
+        node = c.add(multicast=False).wait_ready()
+        for raw in ("9", "off", "1", "2"):
+            node.ask("PUT", "/v1/series/t", raw)
+        plot = node.get("/v1/plots/t?points=1")
+    assert (plot["points"][0]["high"], plot.get("left_out"), plot.get("more")) == said
 
 
 def test_the_list_of_numbers_pages_past_other_names(node):
