@@ -1,5 +1,6 @@
 """What signals and the administrator's routes do to a running node, and its file for local commands."""
 
+import math
 import os
 import re
 import secrets
@@ -29,6 +30,12 @@ _log = Logger("dayfly.node")
 # A node notices this late that its file is gone.
 FILE_CHECK_S = 2.0
 
+# Between two warnings that the file cannot be written. With a read-only home, that lasts for good.
+WARN_EVERY_S = 3600.0
+
+_NO_FILE = "local commands will not find this node until it can write its file"
+_FILE_FIX = "free some space, or set XDG_STATE_HOME to a writable folder for the node and the commands"
+
 
 class Control:
     """Implements `api.routes.admin.Process`. If not `listed`, nobody learns the token.
@@ -47,6 +54,7 @@ class Control:
         self._listed = listed
         self._file = ExitStack()
         self._entry: LocalNode | None = None
+        self._warn_at_s = -math.inf
         self.config = node.config
         self.on_secrets: list[Callable[[Config], None]] = []
         if node.config.tokens_file is not None:
@@ -131,46 +139,54 @@ class Control:
         """Write the node's file, once the HTTP port is bound. The node runs without it, too."""
         if not self._listed:
             return
-        node = self._node
-        bound = urlsplit(self._node.http_urls[0])
+        node, config = self._node, self._node.config
+        bound = urlsplit(node.http_urls[0])
         host = bound.hostname or ""
-        url = f"{bound.scheme}://{format_address(WILDCARDS.get(host, host), bound.port or 0)}"
-        try:
-            certificate = _first_certificate(node.config.http_cert) if node.config.http_cert else ""
-            id = secrets.token_hex(8)
-            c = node.config
-            guarded = bool(c.private or certificate or c.auth_password or c.write_token or c.read_token)
-            entry = LocalNode(
-                version=VERSION,
-                id=id,
-                name=node.name,
-                pid=os.getpid(),
-                url=url,
-                token=self.token,
-                certificate=certificate,
-                guarded=guarded,
-                private=c.private,
-            )
-            self._file.enter_context(registered(entry))
-            self._entry = entry
-        except ForeignHome as error:
-            _log.warning("local commands will not find this node", reason=str(error))
-        except (OSError, RuntimeError) as error:
-            _log.info("`dayfly reload` will not find this node; use SIGHUP", reason=str(error))
+        has_secret = config.auth_password or config.write_token or config.read_token
+        self._entry = LocalNode(
+            version=VERSION,
+            id=secrets.token_hex(8),
+            name=node.name,
+            pid=os.getpid(),
+            url=f"{bound.scheme}://{format_address(WILDCARDS.get(host, host), bound.port or 0)}",
+            token=self.token,
+            certificate=_first_certificate(config.http_cert) if config.http_cert else "",
+            guarded=bool(config.private or config.http_cert or has_secret),
+            private=config.private,
+        )
+        self._write(self._entry)
 
     async def keep_registered(self) -> None:
-        """Write the node's file again whenever it is gone. Without it, nobody is the administrator."""
+        """Write the node's file whenever it is missing. Without it, nobody is the administrator."""
         while self._entry is not None:
             await trio.sleep(FILE_CHECK_S)
-            with suppress(OSError, RuntimeError):  # the next round tries again
-                # In a thread, because a home on a network drive can hang.
-                if not await trio.to_thread.run_sync(self._entry.path.exists, abandon_on_cancel=True):
-                    self._file.close()
-                    self._file.enter_context(registered(self._entry))
-                    _log.info("the node's file was gone, and is written again", path=str(self._entry.path))
+            # In a thread, because a home on a network drive can hang.
+            if not await trio.to_thread.run_sync(_has_file, self._entry, abandon_on_cancel=True):
+                self._file.close()
+                if self._write(self._entry):
+                    _log.info("local commands find this node now", path=str(self._entry.path))
+
+    def _write(self, entry: LocalNode) -> bool:
+        """Write the node's file, and return whether that worked. If not, warn now and then."""
+        try:
+            self._file.enter_context(registered(entry))
+        except (OSError, RuntimeError) as error:
+            if trio.current_time() >= self._warn_at_s:
+                self._warn_at_s = trio.current_time() + WARN_EVERY_S
+                fix = {} if isinstance(error, ForeignHome) else {"fix": _FILE_FIX}  # That error has its own.
+                _log.warning(_NO_FILE, reason=str(error), **fix)
+            return False
+        self._warn_at_s = -math.inf
+        return True
 
     def close(self) -> None:
         self._file.close()
+
+
+def _has_file(entry: LocalNode) -> bool:
+    with suppress(OSError, RuntimeError):
+        return entry.path.exists()
+    return False
 
 
 def _first_certificate(path: Path) -> str:

@@ -18,6 +18,8 @@ from node.client import NodeUnreachable
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.fake_nodes import impostor
 from tests.dayfly.commands import dayfly
+from tests.processes import wait_until
+from tests.system.durable import log_lines
 
 WRITE, READ = "w" * 32, "r" * 32
 
@@ -115,13 +117,18 @@ def test_several_nodes_are_listed_and_node_chooses(keys, reload):
 
 
 @pytest.mark.heavy
-def test_a_node_that_cannot_write_its_file_runs(state, reload):
+def test_a_node_that_cannot_write_its_file_warns_and_writes_it_later(state, keys, reload):
     state.write_text("not a folder")
-    with lone_node() as node:
+    with lone_node("--key-file", str(keys)) as node:
         node.wait_logged("will not find this node")
+        (line,) = log_lines(node, "local commands will not find this node")
+        assert line["level"] == "warning"
         done = reload()
         assert done.code == 3
         assert "kill -HUP" in done.err
+        state.unlink()
+        wait_until(running_nodes, "the file is written")
+        assert reload().code == 0
 
 
 @pytest.mark.heavy
