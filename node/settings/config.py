@@ -2,9 +2,7 @@
 
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from ipaddress import IPv4Network, IPv6Network
-from pathlib import Path
+from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -12,8 +10,8 @@ from cluster.keys.cluster_key import ClusterKey
 from cluster.tokens.access import NodeAccess
 from node.settings.key_files import read_cluster_key_file
 from node.settings.sources import ConfigError, SettingText, read_setting, setting_label
-from node.settings.table import SETTINGS
-from node.settings.targets import TARGETS_MAX, Target, named_apart
+from node.settings.table import SETTINGS, SETTINGS_BY_FIELD, Settings
+from node.settings.targets import TARGETS_MAX
 
 # For `--connections-max auto`. Three quarters of the connections are 10,500 subscribers.
 AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX = 14_000, 512
@@ -21,71 +19,18 @@ AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX = 14_000, 512
 RELOADED_SECRETS = ("auth_password", "write_token", "read_token", "ntfy_upstream_token")
 
 
-@dataclass(frozen=True, slots=True)
-class Config:
-    """The passwords and tokens of clients are kept as SHA-256 hashes."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Config(Settings):
+    """The settings of a node, and what follows from them.
 
-    http: tuple[str, int]
-    peer: tuple[str, int]
-    redis: tuple[str, int] | None
-    join: tuple[str, ...]
-    join_timeout_s: float
-    cluster: str
-    ttl_ms: int
-    sync_interval_s: float
-    mesh_max: int
-    lan: bool
-    key_file: Path | None
-    key: tuple[ClusterKey, ...]
-    open: bool
-    multicast: tuple[str, int] | None
-    name: str
-    http_host: frozenset[str]
-    http_origin: frozenset[str]
-    http_cert: Path | None
-    http_key: Path | None
-    auth_user: str
-    auth_password: bytes | None
-    write_token: bytes | None
-    read_token: bytes | None
-    open_retract: bool
-    post_rate: float | None
-    data_dir: Path | None
-    records_max: int
-    bytes_max: int
-    files: str
-    files_max: int | None
-    file_rate: float
-    target: tuple[Target, ...]
-    downloads_max: int
-    encoders: int
-    ffmpeg: Path | None
-    video_max_s: float
-    validator: str
-    validator_key_file: Path | None
-    connections_max: int
-    log_format: str
-    log_level: str
-    public_url: str = ""
-    trusted_proxy: tuple[IPv4Network | IPv6Network, ...] = ()
-    attachment_max: int = 15 * 1024 * 1024
-    ntfy_upstream: str = ""
-    ntfy_upstream_token: str = field(default="", repr=False)
-    ntfy_phone_url: tuple[str, ...] = ()
-    http_plain: bool = False
-    refuse_plain_tokens: bool = False
+    The passwords and tokens of clients are kept as SHA-256 hashes.
+    """
+
+    connections_max: int  # `load` has resolved `auto`
     requests_max: int | None = None  # see `HttpLimits`; set by `--connections-max auto`
-    private: bool = False
-    tokens_file: Path | None = None
     secret_files: tuple[tuple[str, str], ...] = ()  # a setting's key and its `file:PATH`, to read again
-    down_after_s: float | None = None  # None if this machine is not watched
-    member_id: str = ""
-    forget_on_stop: bool = False
     waits_to_be_found: bool = True  # see `EngineConfig`; only `run_node` turns it off
-    record_memory: int = 64 * 1024 * 1024
-    compression: str = "auto"
     is_demo: bool = False
-    wait_if_refused: bool = False
 
     @property
     def access(self) -> NodeAccess:
@@ -113,19 +58,16 @@ def load(gathered: Mapping[str, Sequence[SettingText]]) -> Config:
         host, port = found[key]
         is_default = not host or gathered[key][-1].source == "default"
         found[key] = (default_host if is_default else host, port)
-    found["ttl_ms"], found["sync_interval_s"] = found.pop("ttl"), found.pop("sync_interval")
-    found["join_timeout_s"], found["video_max_s"] = found.pop("join_timeout"), found.pop("video_max")
-    found["down_after_s"] = found.pop("down_after")
-    found["http_host"], found["http_origin"] = frozenset(found["http_host"]), frozenset(found["http_origin"])
     if url := found["public_url"]:
         found["http_host"] |= {(urlsplit(url).hostname or "").removesuffix(".")}
         found["http_origin"] |= {url}
-    found["target"] = named_apart(found["target"])
+    requests_max = None
     if found["connections_max"] is None:
-        found["connections_max"], found["requests_max"] = AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX
+        found["connections_max"], requests_max = AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX
     secrets = [(s.key, gathered[s.key][-1].text) for s in SETTINGS if s.key in RELOADED_SECRETS]
     files = tuple((key, text) for key, text in secrets if text.startswith("file:") and not is_stream(text))
-    return Config(**found, secret_files=files)
+    fields = {field: found[setting.key] for field, setting in SETTINGS_BY_FIELD.items()}
+    return Config(**fields, requests_max=requests_max, secret_files=files)
 
 
 def is_stream(secret: str) -> bool:

@@ -117,7 +117,7 @@ def read_setting(gathered: Mapping[str, Sequence[SettingText]], key: str) -> Any
             if len(given.text) > 80:
                 why = why.replace(repr(given.text), repr(f"{given.text[:40]}..."))
             raise ConfigError(f"{setting_label(key, given.source)}: {why}") from None
-    return tuple(parsed) if setting.many else parsed[-1]
+    return setting.collect(parsed) if setting.collect else parsed[-1]
 
 
 def setting_label(key: str, source: str) -> str:

@@ -1,25 +1,36 @@
-"""All settings. A row defines a flag, an environment variable and a key of `dayfly.toml`."""
+"""All settings. A field of `Settings` defines a flag, an environment variable and a key of `dayfly.toml`."""
+
+# ruff: noqa: RUF009 (`_one` and `_many` return a `dataclasses.field`, and no default value)
 
 import re
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from dataclasses import dataclass, field, fields
+from ipaddress import IPv4Network, IPv6Network
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from node.inputs.duration import duration_s
 from node.settings import values
-from node.settings.targets import parse_target
+from node.settings.targets import Target, named_apart, parse_target
+
+if TYPE_CHECKING:
+    from cluster.keys.cluster_key import ClusterKey
 
 ENV_PREFIX = "DAYFLY_"
 
+_Value = TypeVar("_Value")
+_Values = TypeVar("_Values")
+
 
 class Setting(NamedTuple):
-    """A row of `SETTINGS`.
+    """How a user gives one setting, and how its text is parsed.
 
     Attributes:
         name: the flag without its dashes.
         default: as a user would write it.
         parse: raises ValueError.
         metavar: empty for a switch.
-        many: repeatable; comma-separated in the environment.
+        collect: joins the values of a repeatable setting. None if the setting has one value.
         alias: a legacy environment variable.
         secret: no command may print the value.
         flag: False for a key, which other users could see in the process list.
@@ -30,7 +41,7 @@ class Setting(NamedTuple):
     parse: Callable[[str], Any]
     metavar: str
     help: str
-    many: bool = False
+    collect: Callable[[list[Any]], Any] | None = None
     alias: str = ""
     secret: bool = False
     flag: bool = True
@@ -41,8 +52,13 @@ class Setting(NamedTuple):
         return bool(text and (self.secret or has_login)) and not text.startswith("file:")
 
     @property
+    def many(self) -> bool:
+        """Whether the flag can be repeated. In the environment, commas separate the values."""
+        return self.collect is not None
+
+    @property
     def key(self) -> str:
-        """The name in `dayfly.toml` and in `Config`."""
+        """The name in `dayfly.toml`."""
         return self.name.replace("-", "_")
 
     @property
@@ -55,137 +71,175 @@ class Setting(NamedTuple):
         return (self.env, self.alias) if self.alias else (self.env,)
 
 
-# Formatted by hand: two lines for each setting are easier to read than six.
+def _one(
+    name: str,
+    default: str,
+    parse: Callable[[str], _Value],
+    metavar: str,
+    help: str,
+    *,
+    alias: str = "",
+    secret: bool = False,
+    flag: bool = True,
+) -> _Value:
+    """Declare a setting with one value. The return type lets mypy compare the parser with the field."""
+    setting = Setting(name, default, parse, metavar, help, alias=alias, secret=secret, flag=flag)
+    return cast("_Value", field(repr=not secret, metadata={"setting": setting}))
+
+
+def _many(
+    name: str,
+    parse: Callable[[str], _Value],
+    collect: Callable[[list[_Value]], _Values],
+    metavar: str,
+    help: str,
+) -> _Values:
+    """Declare a repeatable setting. By default it has no values."""
+    return cast("_Values", field(metadata={"setting": Setting(name, "", parse, metavar, help, collect)}))
+
+
+# Formatted by hand: two lines for each setting are easier to read than seven.
 # fmt: off
-SETTINGS = (
-    Setting("http", "127.0.0.1:8080", values.http_address, "HOST:PORT",
-        "Address for clients. With --lan the default is [::]:8080, which takes IPv4 and IPv6."),
-    Setting("peer", "127.0.0.1:0", values.peer_address, "HOST:PORT",
-        "Address for other nodes. Port 0 means any free port; with --lan, 7946 if it is free."),
-    Setting("redis", "", values.redis_address, "HOST:PORT",
-        "Address where clients of Redis can publish and subscribe. A port alone is for this machine only."),
-    Setting("join", "", values.join_address, "HOST:PORT",
-        "Peer address of a node that is already in the cluster. Repeat the flag for more nodes.", many=True),
-    Setting("join-timeout", "30s", duration_s, "DURATION",
-        "How long a new node waits for an answer from a --join address before it is ready."),
-    Setting("wait-if-refused", "false", values.flag, "",
-        "Do not become ready while a node at a --join address refuses the link. This halts a bad rollout."),
-    Setting("cluster", "dayfly", values.cluster, "NAME",
-        "Name of the cluster. Only nodes with the same name connect to each other."),
-    Setting("ttl", "24h", values.ttl_ms, "DURATION",
-        "How long a record lives, at most 7d. Use the same value on every node."),
-    Setting("sync-interval", "20s", values.sync_interval_s, "DURATION",
-        "How often to compare records with a peer. This finds records that were lost on their way."),
-    Setting("mesh-max", "64", values.mesh_max, "COUNT",
-        "In a cluster of up to this many nodes, all connect to each other. Use the same value everywhere."),
-    Setting("compression", "auto", values.choice("auto", "off"), "KIND",
-        "auto compresses records on links that are not fast and local. off never does."),
-    Setting("lan", "false", values.flag, "",
-        "Listen on all network interfaces, and announce this node on the local network."),
-    Setting("key-file", "", values.path, "FILE",
-        "File with the cluster key. Nodes then encrypt their connections, and refuse nodes without the key."),
-    Setting("key", "", values.keys, "KEY",
-        "The cluster key itself, if you do not use a key file.", secret=True, flag=False),
-    Setting("open", "false", values.flag, "",
-        "Do not warn that other nodes can connect without a cluster key."),
-    Setting("multicast", "239.255.77.77:7946", values.multicast_group, "GROUP:PORT",
-        "Multicast group with which nodes find each other. off: use only --join."),
-    Setting("name", "", values.name, "NAME",
-        "Name of this node in logs and lists. By default, Dayfly chooses one; with --lan, the host's name."),
-    Setting("public-url", "", values.public_url, "URL",
-        "This node as clients see it behind a proxy or a published port, such as https://dayfly.example."),
-    Setting("http-host", "", values.host_name, "NAME",
+@dataclass(frozen=True, slots=True, kw_only=True, init=False, repr=False, eq=False)
+class Settings:
+    """The parsed value of each setting, in the order of `--help`. Only its subclass `Config` has instances.
+
+    Commands that start no node import this class too, so it leaves generating the methods to `Config`.
+    """
+
+    http: tuple[str, int] = _one("http", "127.0.0.1:8080", values.http_address, "HOST:PORT",
+        "Address for clients. With --lan the default is [::]:8080, which takes IPv4 and IPv6.")
+    peer: tuple[str, int] = _one("peer", "127.0.0.1:0", values.peer_address, "HOST:PORT",
+        "Address for other nodes. Port 0 means any free port; with --lan, 7946 if it is free.")
+    redis: tuple[str, int] | None = _one("redis", "", values.redis_address, "HOST:PORT",
+        "Address where clients of Redis can publish and subscribe. A port alone is for this machine only.")
+    join: tuple[str, ...] = _many("join", values.join_address, tuple, "HOST:PORT",
+        "Peer address of a node that is already in the cluster. Repeat the flag for more nodes.")
+    join_timeout_s: float = _one("join-timeout", "30s", duration_s, "DURATION",
+        "How long a new node waits for an answer from a --join address before it is ready.")
+    wait_if_refused: bool = _one("wait-if-refused", "false", values.flag, "",
+        "Do not become ready while a node at a --join address refuses the link. This halts a bad rollout.")
+    cluster: str = _one("cluster", "dayfly", values.cluster, "NAME",
+        "Name of the cluster. Only nodes with the same name connect to each other.")
+    ttl_ms: int = _one("ttl", "24h", values.ttl_ms, "DURATION",
+        "How long a record lives, at most 7d. Use the same value on every node.")
+    sync_interval_s: float = _one("sync-interval", "20s", values.sync_interval_s, "DURATION",
+        "How often to compare records with a peer. This finds records that were lost on their way.")
+    mesh_max: int = _one("mesh-max", "64", values.mesh_max, "COUNT",
+        "In a cluster of up to this many nodes, all connect to each other. Use the same value everywhere.")
+    compression: str = _one("compression", "auto", values.choice("auto", "off"), "KIND",
+        "auto compresses records on links that are not fast and local. off never does.")
+    lan: bool = _one("lan", "false", values.flag, "",
+        "Listen on all network interfaces, and announce this node on the local network.")
+    key_file: Path | None = _one("key-file", "", values.path, "FILE",
+        "File with the cluster key. Nodes then encrypt their connections, and refuse nodes without the key.")
+    key: "tuple[ClusterKey, ...]" = _one("key", "", values.keys, "KEY",
+        "The cluster key itself, if you do not use a key file.", secret=True, flag=False)
+    open: bool = _one("open", "false", values.flag, "",
+        "Do not warn that other nodes can connect without a cluster key.")
+    multicast: tuple[str, int] | None = _one(
+        "multicast", "239.255.77.77:7946", values.multicast_group, "GROUP:PORT",
+        "Multicast group with which nodes find each other. off: use only --join.")
+    name: str = _one("name", "", values.name, "NAME",
+        "Name of this node in logs and lists. By default, Dayfly chooses one; with --lan, the host's name.")
+    public_url: str = _one("public-url", "", values.public_url, "URL",
+        "This node as clients see it behind a proxy or a published port, such as https://dayfly.example.")
+    http_host: frozenset[str] = _many("http-host", values.host_name, frozenset, "NAME",
         "Host name that clients may use. IP addresses and localhost always work. "
-        "Repeat the flag for more names.", many=True),
-    Setting("http-origin", "", values.web_origin, "URL",
+        "Repeat the flag for more names.")
+    http_origin: frozenset[str] = _many("http-origin", values.web_origin, frozenset, "URL",
         "Address of a web site whose pages may use this node, such as https://page.example. "
-        "Repeat the flag for more sites.", many=True),
-    Setting("trusted-proxy", "", values.network, "ADDRESS",
+        "Repeat the flag for more sites.")
+    trusted_proxy: tuple[IPv4Network | IPv6Network, ...] = _many(
+        "trusted-proxy", values.network, tuple, "ADDRESS",
         "IP address or network of a reverse proxy. Limits and logs then use its X-Forwarded-For, and nothing "
-        "from it counts as local. Repeat the flag for more proxies.", many=True),
-    Setting("http-cert", "", values.path, "FILE",
-        "PEM file with a certificate and its chain. Clients then need HTTPS, unless --http-plain is set."),
-    Setting("http-key", "", values.path, "FILE",
-        "PEM file with the private key. Needed only if the file of --http-cert has no key."),
-    Setting("http-plain", "false", values.flag, "",
-        "With --http-cert, also speak plain HTTP on the same port, for programs that cannot trust it."),
-    Setting("private", "false", values.flag, "",
-        "Refuse every client without a token or password, for reading and for posting."),
-    Setting("refuse-plain-tokens", "false", values.flag, "",
-        "Refuse tokens, passwords and logins that come unencrypted from another machine."),
-    Setting("auth-user", "", values.user, "NAME",
+        "from it counts as local. Repeat the flag for more proxies.")
+    http_cert: Path | None = _one("http-cert", "", values.path, "FILE",
+        "PEM file with a certificate and its chain. Clients then need HTTPS, unless --http-plain is set.")
+    http_key: Path | None = _one("http-key", "", values.path, "FILE",
+        "PEM file with the private key. Needed only if the file of --http-cert has no key.")
+    http_plain: bool = _one("http-plain", "false", values.flag, "",
+        "With --http-cert, also speak plain HTTP on the same port, for programs that cannot trust it.")
+    private: bool = _one("private", "false", values.flag, "",
+        "Refuse every client without a token or password, for reading and for posting.")
+    refuse_plain_tokens: bool = _one("refuse-plain-tokens", "false", values.flag, "",
+        "Refuse tokens, passwords and logins that come unencrypted from another machine.")
+    auth_user: str = _one("auth-user", "", values.user, "NAME",
         "Only this user can post, with the password from --auth-password. "
-        "Others can still read, unless --read-token is set.", alias="AUTH_USER"),
-    Setting("auth-password", "", values.secret, "SECRET",
+        "Others can still read, unless --read-token is set.", alias="AUTH_USER")
+    auth_password: bytes | None = _one("auth-password", "", values.secret, "SECRET",
         "Password of --auth-user. "
-        "To take it from a file, write file:PATH.", alias="AUTH_PASSWORD", secret=True),
-    Setting("write-token", "", values.secret, "SECRET",
+        "To take it from a file, write file:PATH.", alias="AUTH_PASSWORD", secret=True)
+    write_token: bytes | None = _one("write-token", "", values.secret, "SECRET",
         "Clients need this token to post. It also allows reading. "
-        "To take the token from a file, write file:PATH.", secret=True),
-    Setting("read-token", "", values.secret, "SECRET",
+        "To take the token from a file, write file:PATH.", secret=True)
+    read_token: bytes | None = _one("read-token", "", values.secret, "SECRET",
         "Clients need this token to read. Clients that may post can also read. "
-        "To take the token from a file, write file:PATH.", secret=True),
-    Setting("tokens-file", "", values.path, "FILE",
-        "Also accept the tokens in this file, on this node. `dayfly token hash` prints a line for it."),
-    Setting("open-retract", "false", values.flag, "",
-        "Let clients on other machines retract records, even if posting needs no password."),
-    Setting("post-rate", "auto", values.post_rate, "COUNT",
+        "To take the token from a file, write file:PATH.", secret=True)
+    tokens_file: Path | None = _one("tokens-file", "", values.path, "FILE",
+        "Also accept the tokens in this file, on this node. `dayfly token hash` prints a line for it.")
+    open_retract: bool = _one("open-retract", "false", values.flag, "",
+        "Let clients on other machines retract records, even if posting needs no password.")
+    post_rate: float | None = _one("post-rate", "auto", values.post_rate, "COUNT",
         "Records per second that one client address may post. "
-        "auto: 5000, and no limit for clients on this machine. off: no limit."),
-    Setting("data-dir", "", values.path, "FOLDER",
-        "Folder in which to save records. Without it, a node forgets its records when it stops."),
-    Setting("down-after", "off", values.down_after_s, "DURATION",
+        "auto: 5000, and no limit for clients on this machine. off: no limit.")
+    data_dir: Path | None = _one("data-dir", "", values.path, "FOLDER",
+        "Folder in which to save records. Without it, a node forgets its records when it stops.")
+    down_after_s: float | None = _one("down-after", "off", values.down_after_s, "DURATION",
         "Watch this machine: if it is missing this long, other watched machines post that it is down. "
-        "At least 10s. It needs --data-dir."),
-    Setting("member-id", "", values.name, "TEXT",
+        "At least 10s. It needs --data-dir.")
+    member_id: str = _one("member-id", "", values.name, "TEXT",
         "A fixed identity, so that the node stays the same member if its data directory is lost. "
-        "Give each machine a different value. By default, a new data directory makes a new member."),
-    Setting("forget-on-stop", "false", values.flag, "",
-        "Leave the cluster for good at each clean stop, as if by `dayfly forget`. For autoscaling groups."),
-    Setting("records-max", "1000000", values.positive, "COUNT",
-        "Largest number of records on this node. A full node refuses new records."),
-    Setting("bytes-max", "512MiB", values.bytes_max, "SIZE",
-        "Largest total size of the texts of all records. A full node refuses new records."),
-    Setting("record-memory", "64MiB", values.size_bytes, "SIZE",
-        "Memory for the newest records. With a data directory, older records are read from the disk."),
-    Setting("files", "auto", values.choice("auto", "all", "on-demand", "off"), "KIND",
+        "Give each machine a different value. By default, a new data directory makes a new member.")
+    forget_on_stop: bool = _one("forget-on-stop", "false", values.flag, "",
+        "Leave the cluster for good at each clean stop, as if by `dayfly forget`. For autoscaling groups.")
+    records_max: int = _one("records-max", "1000000", values.positive, "COUNT",
+        "Largest number of records on this node. A full node refuses new records.")
+    bytes_max: int = _one("bytes-max", "512MiB", values.bytes_max, "SIZE",
+        "Largest total size of the texts of all records. A full node refuses new records.")
+    record_memory: int = _one("record-memory", "64MiB", values.size_bytes, "SIZE",
+        "Memory for the newest records. With a data directory, older records are read from the disk.")
+    files: str = _one("files", "auto", values.choice("auto", "all", "on-demand", "off"), "KIND",
         "Which files this node keeps: all, on-demand (those that clients ask for) or off. "
-        "auto: all with --data-dir, otherwise on-demand."),
-    Setting("files-max", "auto", values.files_max, "SIZE",
+        "auto: all with --data-dir, otherwise on-demand.")
+    files_max: int | None = _one("files-max", "auto", values.files_max, "SIZE",
         "Largest total size of all files on this node. "
-        "auto: a quarter of the free space but at most 16GiB, or 1GiB without --data-dir."),
-    Setting("attachment-max", "15MiB", values.attachment_max, "SIZE",
-        "Largest file that a client of ntfy can attach to a message. off: none."),
-    Setting("file-rate", "off", values.file_rate, "SIZE",
-        "How many bytes of files this node sends to other nodes in a second, such as 20MB. off: no limit."),
-    Setting("target", "", parse_target, "URL",
+        "auto: a quarter of the free space but at most 16GiB, or 1GiB without --data-dir.")
+    attachment_max: int = _one("attachment-max", "15MiB", values.attachment_max, "SIZE",
+        "Largest file that a client of ntfy can attach to a message. off: none.")
+    file_rate: float = _one("file-rate", "off", values.file_rate, "SIZE",
+        "How many bytes of files this node sends to other nodes in a second, such as 20MB. off: no limit.")
+    target: tuple[Target, ...] = _many("target", parse_target, named_apart, "URL",
         "Also send each uploaded file to this server: http://, tus+http://, s3:// or gs://. "
-        "Repeat the flag for more servers.", many=True),
-    Setting("downloads-max", "256", values.positive, "COUNT",
-        "Largest number of files that clients can download at the same time."),
-    Setting("encoders", "1", values.encoders, "COUNT",
-        "How many videos this node encodes at the same time. 0: none.", alias="CONCURRENCY_WORKERS"),
-    Setting("ffmpeg", "", values.path, "FILE",
-        "Path of the program ffmpeg. By default, the one on PATH, or that of the extra [media]."),
-    Setting("video-max", "4h", duration_s, "DURATION",
-        "Longest video that is encoded. Use the same value on every node."),
-    Setting("ntfy-upstream", "", values.upstream_url, "URL",
-        "ntfy server that wakes iPhones, such as https://ntfy.sh. It gets no texts. Needs --public-url."),
-    Setting("ntfy-upstream-token", "", values.sent_secret, "SECRET",
-        "Access token for --ntfy-upstream. To take the token from a file, write file:PATH.", secret=True),
-    Setting("ntfy-phone-url", "", values.public_url, "URL",
+        "Repeat the flag for more servers.")
+    downloads_max: int = _one("downloads-max", "256", values.positive, "COUNT",
+        "Largest number of files that clients can download at the same time.")
+    encoders: int = _one("encoders", "1", values.encoders, "COUNT",
+        "How many videos this node encodes at the same time. 0: none.", alias="CONCURRENCY_WORKERS")
+    ffmpeg: Path | None = _one("ffmpeg", "", values.path, "FILE",
+        "Path of the program ffmpeg. By default, the one on PATH, or that of the extra [media].")
+    video_max_s: float = _one("video-max", "4h", duration_s, "DURATION",
+        "Longest video that is encoded. Use the same value on every node.")
+    ntfy_upstream: str = _one("ntfy-upstream", "", values.upstream_url, "URL",
+        "ntfy server that wakes iPhones, such as https://ntfy.sh. It gets no texts. Needs --public-url.")
+    ntfy_upstream_token: str = _one("ntfy-upstream-token", "", values.sent_secret, "SECRET",
+        "Access token for --ntfy-upstream. To take the token from a file, write file:PATH.", secret=True)
+    ntfy_phone_url: tuple[str, ...] = _many("ntfy-phone-url", values.public_url, tuple, "URL",
         "Server that iPhones subscribe to, if it is not this node's --public-url. "
-        "Repeat the flag for more servers.", many=True),
-    Setting("connections-max", "auto", values.positive_or_auto, "COUNT",
+        "Repeat the flag for more servers.")
+    connections_max: int | None = _one("connections-max", "auto", values.positive_or_auto, "COUNT",
         "Largest number of HTTP connections. At most three quarters of them can wait for new records. "
-        "auto: 14,000, with 512 for all other requests."),
-    Setting("validator", "md5", values.choice("md5", "hmac-sha256", "ed25519"), "KIND",
-        "How records are signed: md5, hmac-sha256 or ed25519. Use the same on every node."),
-    Setting("validator-key-file", "", values.path, "FILE",
-        "File with the keys for --validator hmac-sha256 or ed25519."),
-    Setting("log-format", "auto", values.choice("auto", "text", "json"), "KIND",
-        "Format of log lines: text or json. auto writes text on a terminal and JSON elsewhere."),
-    Setting("log-level", "info", values.choice("debug", "info", "warning", "error"), "LEVEL",
-        "Log only messages of this level and above: debug, info, warning or error."),
-)
+        "auto: 14,000, with 512 for all other requests.")
+    validator: str = _one("validator", "md5", values.choice("md5", "hmac-sha256", "ed25519"), "KIND",
+        "How records are signed: md5, hmac-sha256 or ed25519. Use the same on every node.")
+    validator_key_file: Path | None = _one("validator-key-file", "", values.path, "FILE",
+        "File with the keys for --validator hmac-sha256 or ed25519.")
+    log_format: str = _one("log-format", "auto", values.choice("auto", "text", "json"), "KIND",
+        "Format of log lines: text or json. auto writes text on a terminal and JSON elsewhere.")
+    log_level: str = _one("log-level", "info", values.choice("debug", "info", "warning", "error"), "LEVEL",
+        "Log only messages of this level and above: debug, info, warning or error.")
 # fmt: on
+
+
+SETTINGS_BY_FIELD: dict[str, Setting] = {each.name: each.metadata["setting"] for each in fields(Settings)}
+SETTINGS = tuple(SETTINGS_BY_FIELD.values())

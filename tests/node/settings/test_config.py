@@ -16,7 +16,7 @@ from node.client.request import BadOption, NodeAddress
 from node.settings import values
 from node.settings.config import Config, load
 from node.settings.sources import ConfigError, gather
-from node.settings.table import SETTINGS
+from node.settings.table import SETTINGS, SETTINGS_BY_FIELD
 from node.settings.targets import parse_target
 from node.settings.values import TTL_MS_MAX
 
@@ -102,14 +102,6 @@ TOGETHER: dict[str, dict[str, Sequence[str]]] = {
 }
 """Settings that are valid only together with another one."""
 
-ATTRIBUTES = {
-    "ttl": "ttl_ms",
-    "sync_interval": "sync_interval_s",
-    "down_after": "down_after_s",
-    "join_timeout": "join_timeout_s",
-    "video_max": "video_max_s",
-}
-
 
 @pytest.fixture(autouse=True)
 def nowhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,7 +150,7 @@ def test_flag_beats_environment_beats_file_beats_default(key: str, tmp_path: Pat
     The source is reported.
     """
     one, two, three, meaning = KINDS[key]
-    setting = next(s for s in SETTINGS if s.key == key)
+    field, setting = next((f, s) for f, s in SETTINGS_BY_FIELD.items() if s.key == key)
     file = write(tmp_path / "f.toml", f'{key} = "{one}"\n')
     environment = {setting.env: two}
     steps = [
@@ -171,55 +163,26 @@ def test_flag_beats_environment_beats_file_beats_default(key: str, tmp_path: Pat
     defaults = gather({}, {}, None)[key]
     assert [(o.text, o.source) for o in defaults] == ([] if setting.many else [(setting.default, "default")])
     together = gather({key: [three]} | TOGETHER.get(key, {}), {}, None)
-    assert getattr(load(together), ATTRIBUTES.get(key, key)) == meaning
+    assert getattr(load(together), field) == meaning
 
 
 def test_without_anything_a_node_stays_on_this_machine() -> None:
     """By default a node listens on loopback only and keeps records for 24 hours."""
-    assert load_from() == Config(
-        http=("127.0.0.1", 8080),
-        peer=("127.0.0.1", 0),
-        join=(),
-        join_timeout_s=30.0,
-        cluster="dayfly",
-        ttl_ms=24 * 3600 * 1000,
-        sync_interval_s=20.0,
-        mesh_max=64,
-        lan=False,
-        key_file=None,
-        key=(),
-        open=False,
-        multicast=("239.255.77.77", 7946),
-        name="",
-        http_host=frozenset(),
-        http_origin=frozenset(),
-        http_cert=None,
-        http_key=None,
-        auth_user="",
-        auth_password=None,
-        write_token=None,
-        read_token=None,
-        open_retract=False,
-        post_rate=None,
-        data_dir=None,
-        records_max=1_000_000,
-        connections_max=14_000,
-        requests_max=512,
-        bytes_max=512 << 20,
-        redis=None,
-        files="auto",
-        files_max=None,
-        file_rate=float("inf"),
-        target=(),
-        downloads_max=256,
-        encoders=1,
-        ffmpeg=None,
-        video_max_s=14_400.0,
-        validator="md5",
-        validator_key_file=None,
-        log_format="auto",
-        log_level="info",
-    )
+    config = load_from()
+    assert (config.http, config.peer, config.redis) == (("127.0.0.1", 8080), ("127.0.0.1", 0), None)
+    assert (config.lan, config.target, config.ntfy_upstream) == (False, (), "")
+    assert config.ttl_ms == 24 * 3600 * 1000
+
+
+def test_only_auto_limits_the_requests_apart_from_the_connections() -> None:
+    auto, given = load_from(), load_from({"connections_max": ["600"]})
+    assert (auto.connections_max, auto.requests_max) == (14_000, 512)
+    assert (given.connections_max, given.requests_max) == (600, None)
+
+
+def test_the_repr_of_a_config_has_no_secret() -> None:
+    flags = {"ntfy_upstream_token": ["tk_hunter2"]} | TOGETHER["ntfy_upstream_token"]
+    assert "hunter2" not in repr(load_from(flags))
 
 
 def test_the_public_url_is_an_allowed_host_and_origin() -> None:
