@@ -14,7 +14,6 @@ A feed has the order of arrival, so an old value can follow a newer one. Rules:
 """
 
 import math
-import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -44,7 +43,7 @@ PAUSE_WITHOUT_CHECKPOINT_S = 30.0
 _LOOK_EVERY_S = 0.5
 
 # While the node has not answered about a name, each of its values counts as outdated.
-_UNKNOWN: Rank = (sys.maxsize, b"")
+_UNKNOWN: Rank = (2**64, b"")
 
 
 class CorrectingSink:

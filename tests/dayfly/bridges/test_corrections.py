@@ -11,7 +11,9 @@ from node.client.progress import Delivery
 
 def value(number):
     attributes = {"series": "lamp"}
-    return ReceivedRecord(f"home/{number}", str(number), "", number, 99, f"{number:02}", 1, "", attributes)
+    time_stamp = 1_800_000_000_000 + number  # A real time stamp does not fit into 32 bits.
+    digest = f"{number:02}"
+    return ReceivedRecord(f"home/{number}", str(number), "", time_stamp, 99, digest, 1, "", attributes)
 
 
 class Bridge:
