@@ -26,8 +26,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from cachetools import TTLCache
+from cachetools import LRUCache, TTLCache
 
+from cluster.address import parse_address
 from cluster.membership.candidates import BACKOFF_S_MAX
 from cluster.membership.peers import LINKS_MAX, Peer
 from cluster.protocol.engine_io import Now
@@ -124,7 +125,10 @@ class ClockDisputes:
         # Unlike `_disputes`, this keeps a member also while another peer agrees with this node.
         self._disputing = TTLCache[str, _PeerClock](LINKS_MAX, DISPUTE_S, timer=lambda: self._now_s)
         self._any = False  # lets a post skip the cache
-        self._was_refused = False  # in this run, by anybody
+        # The addresses of the peers that have accepted this clock, and their hosts. Only the host is known of
+        # a caller that TLS refuses.
+        self._accepted_by = LRUCache[str, None](2 * LINKS_MAX)
+        self._was_refused = False  # in this run, by anybody else
         self._confirmed = False  # whether a peer has ever agreed with our clock
         self._shift_ms = 0  # the sum of the jumps since then
         self._jumped_s: float | None = None  # the last jump, until a peer agrees again
@@ -152,7 +156,8 @@ class ClockDisputes:
                 the other side may be anybody: a TLS alert or an expired certificate needs no key.
         """
         self._now_s = now.s
-        self._was_refused = True
+        # If a peer had accepted this clock, the clock was not wrong at the boot, but has stood still since.
+        self._was_refused |= address not in self._accepted_by
         reason, theirs, their_ms, claim = refusal
         if theirs is not None:
             their_age_s = (theirs.wall_ms - theirs.incarnation) / 1000
@@ -181,6 +186,8 @@ class ClockDisputes:
     def linked(self, address: str) -> None:
         """Note that this peer has accepted our clock."""
         self._disputing.pop(address, None)
+        host, _ = parse_address(address)
+        self._accepted_by[address] = self._accepted_by[host] = None
         self._agreed()
 
     def _agreed(self) -> None:
@@ -191,6 +198,8 @@ class ClockDisputes:
         """Note that our wall clock was set. Return the addresses to dial now, to learn if that mended it."""
         self._now_s = self._jumped_s = self._steady_since_s = now.s
         self._shift_ms += by_ms
+        if abs(self._shift_ms) > FUTURE_MS_MAX:
+            self._accepted_by.clear()
         again = [address for address, dispute in self._disputes.items() if not dispute.hearsay]
         for address in set(self._disputes).difference(again):
             self._disputes.pop(address, None)

@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 
 from api.errors import Problem
 from api.publish import publish
-from cluster.membership.clock_disputes import PLAUSIBLE_FROM_MS, DisputingMember
+from cluster.membership.clock_disputes import PLAUSIBLE_FROM_MS, ClockRefusal, DisputingMember
 from cluster.protocol.messages import WireRecord
 from node.admission import PostedRecord
 from storage import StoreLimits, open_store
@@ -268,3 +268,21 @@ async def test_a_whole_cluster_that_is_behind_keeps_its_stamps(tmp_path):
         await until(lambda: first.cluster.links)
         await settle(first)
         assert first.get("kept") == record
+
+
+async def test_a_refusal_by_a_peer_that_had_accepted_the_clock_is_no_sign_of_a_wrong_boot(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr("cluster.membership.clock_disputes.FIRST_SETTING_S", 0)
+    async with nodes(tmp_path) as start:
+        paused = await start()
+        disputes = paused.cluster.clock_disputes
+        peer = await start(join=paused)
+        await until(lambda: paused.cluster.links)
+        # From a day on, TLS refuses the certificate, and then only the peer's host is known.
+        refusal = ClockRefusal("certificate is not yet valid", None, None, None)
+        for address in (peer.peer_address, "127.0.0.1"):
+            disputes.refused(address, refusal, paused.now(), sought=False)
+        assert not disputes.expects_correction(paused.now())
+        disputes.refused("127.0.0.2", refusal, paused.now(), sought=False)
+        assert disputes.expects_correction(paused.now())

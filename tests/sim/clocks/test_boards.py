@@ -56,6 +56,17 @@ def test_a_late_step_is_told_only_after_a_refused_link(monkeypatch):
     assert boards.lost_after_step() == boards.record.time_stamp
 
 
+def test_a_late_pause_is_not_told_if_only_peers_that_had_accepted_the_clock_refuse_it(monkeypatch):
+    monkeypatch.setattr("cluster.membership.clock_disputes.FIRST_SETTING_S", 10)
+    resumed = Boards()
+    resumed.set_clocks(OFF_S, resumed.boards[1:])
+    resumed.run(15)
+    assert resumed.board.clock_disputes.disputing_members(resumed.board.now())
+    resumed.set_clocks(OFF_S, resumed.boards[:1])
+    resumed.run(10)
+    assert not resumed.unsent.lost_ms
+
+
 @pytest.mark.parametrize("unexplained_s", [0, 300])
 def test_a_suspend_is_no_step(unexplained_s):
     boards = Boards()
