@@ -23,16 +23,13 @@ from dayfly.bridges.encoder.disk_budget import DiskBudget, Share
 from dayfly.bridges.encoder.intake import Intake, NoRoom, newest_file
 from dayfly.bridges.encoder.messages import DeadLetter, Outcome
 from dayfly.bridges.encoder.output import Output
-from dayfly.bridges.encoder.pace import Message, Wait
+from dayfly.bridges.encoder.pace import COPIES_MAX, Message, Wait
 from node.client import Client, DayflyError, NodeRefused
 from node.delivery.failure import Failure
 from node.schema.media import JobsView, VideoView, video_path
 
 if TYPE_CHECKING:
     from node.delivery.buckets import Bucket
-
-# Each copy to a bucket holds up to three parts in memory.
-COPIES_MAX: Final = 3
 
 # The first and the longest pause between two tries of a job whose result did not fit. Each try encodes the
 # whole video, and goes before those of later videos.
@@ -267,8 +264,8 @@ class _Job:
                 # The other messages have returned too, so the check has kept no space for their qualities.
                 raise _Busy
             # A copy that has failed may fail again, and slowly, so it must not keep later messages back.
-            if self._message.waits_for is Wait.SPACE:
-                self._message.waits_for = Wait.TURN
+            if self._message.waits_for in (Wait.TURN, Wait.SPACE):
+                self._message.waits_for = Wait.DOWNLOAD
             encoder.report(f"{self._path}: sending {stored.size:,} bytes to the cluster")
             return intake.send(stored).id
 

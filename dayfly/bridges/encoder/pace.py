@@ -16,6 +16,9 @@ IN_HAND_MAX: Final = 16
 # While this many messages wait for their turn, the command takes no further one.
 LOOKAHEAD: Final = 2
 
+# Each copy to a bucket holds up to three parts in memory.
+COPIES_MAX: Final = 3
+
 # A healthy message with this many returns shows that encodings are long. One video in line is then enough.
 _RETURNS_OF_LONG_VIDEOS: Final = 2
 
@@ -29,7 +32,8 @@ RETURNS_WITHOUT_SPACE_MAX: Final = 4
 class Wait(Enum):
     """What a message in hand waits for."""
 
-    TURN = auto()  # Its video is on the way to the cluster, or lacks only a free encoder.
+    TURN = auto()  # It has just been taken, or its video lacks only a free encoder.
+    DOWNLOAD = auto()  # Its video is on the way from the bucket to the cluster.
     ENCODING = auto()  # A node encodes its video.
     SPACE = auto()  # Its video does not fit into the cluster yet. That of a later message may.
     OTHER = auto()  # It is being answered, or has trouble that a later message may not have.
@@ -46,11 +50,15 @@ class Message:
 
 def wants_more(in_hand: Collection[Message]) -> bool:
     """Return whether the command should take another message now."""
-    in_line = sum(message.waits_for is Wait.TURN for message in in_hand)
-    healthy = [message for message in in_hand if message.waits_for in (Wait.TURN, Wait.ENCODING)]
-    are_long = any(message.returns >= _RETURNS_OF_LONG_VIDEOS for message in healthy)
-    lookahead = 1 if are_long else LOOKAHEAD
-    return len(in_hand) < IN_HAND_MAX and in_line < lookahead
+    healthy = [message for message in in_hand if message.waits_for not in (Wait.SPACE, Wait.OTHER)]
+    in_line = [message for message in healthy if message.waits_for is not Wait.ENCODING]
+    if any(message.returns >= _RETURNS_OF_LONG_VIDEOS for message in healthy):
+        lookahead = 1
+    elif all(message.waits_for is Wait.DOWNLOAD for message in in_line):
+        lookahead = COPIES_MAX  # No video is ready for an encoder, so a clip may pass the slow downloads.
+    else:
+        lookahead = LOOKAHEAD
+    return len(in_hand) < IN_HAND_MAX and len(in_line) < lookahead
 
 
 def needs_renewal(message: Message, last_returned: Collection[Message]) -> bool:

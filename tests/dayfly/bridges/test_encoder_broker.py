@@ -28,6 +28,14 @@ def test_only_two_messages_in_line_or_a_full_hand_keep_the_next_one_back():
         assert not wants_more([Message(b"", wait)] * count_max)
 
 
+def test_a_third_message_passes_two_downloads_unless_encodings_are_long():
+    download = Message(b"", Wait.DOWNLOAD)
+    assert wants_more([download, download])
+    assert not wants_more([download, download, download])
+    assert not wants_more([download, Message(b"")])
+    assert not wants_more([download, Message(b"", Wait.ENCODING, returns=2)])
+
+
 def test_beside_a_long_encoding_one_message_in_line_is_enough():
     long, stuck = Message(b"", Wait.ENCODING, returns=2), Message(b"", Wait.OTHER, returns=2)
     assert wants_more([long])

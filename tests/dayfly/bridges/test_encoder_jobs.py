@@ -293,7 +293,7 @@ def test_a_message_whose_object_cannot_be_read_does_not_wait_for_its_turn_while_
     raw.read = read
     with lone_node("--encoders=0") as node, command(node, raw) as running:
         running.encoder.work(message, returned, pytest.fail)
-    assert waits == [Wait.TURN, Wait.OTHER]
+    assert waits == [Wait.DOWNLOAD, Wait.OTHER]
 
 
 def test_a_message_that_has_returned_begins_no_copy():
