@@ -114,6 +114,7 @@ class Core(StoreReplica):
         self.bus = EventBus()
         self.bus.listen(ConflictLog(clock).on_events)
         self.http_urls: list[str] = []
+        self.certificate = b""  # The client port shows it now. It is DER, and empty without HTTPS.
         self.expired_total = 0
         self._last_addresses: list[str] = []
         self._chain = default_chain(

@@ -52,7 +52,7 @@ async def serve(
     shutdown: Callable[[], Awaitable[None]],
     begin: trio.Event | None = None,
     access: Access | None = None,
-    tls: ssl.SSLContext | None = None,
+    tls: ssl.SSLContext | Callable[[], ssl.SSLContext] | None = None,
     also_plain: bool = False,
     statistics: ServerStatistics | None = None,
     fast_routes: Mapping[bytes, Handler] | None = None,
@@ -67,6 +67,7 @@ async def serve(
         bind: `host:port`, with an IPv6 address in brackets. Port 0 picks a free one.
         begin: if given, accepted connections wait for it.
         access: by default, every request is allowed.
+        tls: the context, or a function that returns it for each new connection.
         also_plain: with `tls`, also serve plain HTTP on the same port.
         fast_routes: the handlers of the fast path, by path.
         fast_topics: its handler for ntfy topics.
@@ -94,7 +95,7 @@ async def serve(
     async def run_connection(stream: trio.SocketStream) -> None:
         if begin is not None and not begin.is_set():
             await begin.wait()
-        await ClientConnection(state, wrapped, tls, stream).run()
+        await ClientConnection(state, wrapped, tls() if callable(tls) else tls, stream).run()
 
     with listen_for_clients(bind, limits) as listener:
         async with trio.open_nursery() as nursery:

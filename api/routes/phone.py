@@ -2,7 +2,6 @@
 
 import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
@@ -20,7 +19,7 @@ from cluster.status import PeerView
 from cluster.tokens.entry import format_prefix
 from node.core import Core
 from node.schema.phone import PhoneCode, PhoneStep, PhoneView
-from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
+from node.settings.certificates import CERTIFICATE_FILE
 from node.settings.config import Config
 from node.settings.exposure import is_local_only, is_local_url, phone_urls
 
@@ -44,11 +43,7 @@ class Certificate(NamedTuple):
 
 
 def make_blueprint(node: Core, paths: TopicPaths) -> Blueprint:
-    routes, config, pem = Blueprint("phone", __name__), node.config, b""
-    # Read now, because a renewed file is served only after a restart.
-    if config.http_cert is not None and config.http_cert.is_file():
-        with suppress(OSError), config.http_cert.open("rb") as file:  # the listener reports errors
-            pem = file.read(PEM_BYTES_MAX)
+    routes, config = Blueprint("phone", __name__), node.config
     schema = {"type": "string", "pattern": f"^{NAME}$", "not": {"enum": sorted(paths.reserved)}}
     about = f"By default the first topic of the client's token, or `{TOPIC_DEFAULT}`."
 
@@ -78,7 +73,8 @@ def make_blueprint(node: Core, paths: TopicPaths) -> Blueprint:
             found = servers(config, location, listener, own_addresses())
             if isinstance(found, PhoneStep):
                 return PhoneView(topic, "", [found], [])
-            view = instructions(config, topic, found, _self_signed(pem), is_admin=grant.is_admin, kept=kept)
+            certificate = _self_signed(node.certificate)
+            view = instructions(config, topic, found, certificate, is_admin=grant.is_admin, kept=kept)
             view.steps.append(_one_node_step(peers))
             return view
 
@@ -209,28 +205,26 @@ def _certificate_steps(
     )
     yield PhoneStep("Certificate", text, certificate.fingerprint)
     if (host := urlsplit(server).hostname) not in certificate.hosts:
-        text = f"The certificate is not valid for {host}. Renew it, and restart the node:"
+        text = f"The certificate is not valid for {host}. Renew it, and then run dayfly reload:"
         yield PhoneStep("New address", text, "dayfly init --certificate")
 
 
-def _self_signed(pem: bytes) -> Certificate | None:
-    if not pem:
+def _self_signed(der: bytes) -> Certificate | None:
+    if not der:
         return None
     from cryptography import x509
-    from cryptography.hazmat.primitives.serialization import Encoding
 
     from node.http_client.connection import fingerprint_of
     from node.settings.self_signed import valid_hosts
 
     try:
-        found = x509.load_pem_x509_certificate(pem)
+        found = x509.load_der_x509_certificate(der)
         hosts = valid_hosts(found)
     except ValueError:
         return None
     if found.issuer != found.subject:
         return None
-    fingerprint = fingerprint_of(found.public_bytes(Encoding.DER))
-    return Certificate(fingerprint, hosts)
+    return Certificate(fingerprint_of(der), hosts)
 
 
 def _code(title: str, url: str) -> PhoneCode:

@@ -38,12 +38,13 @@ own_node_option = click.option(
 @click.command()
 @own_node_option
 def reload(wanted: str) -> None:
-    """Make your running node read its keys and tokens again.
+    """Make your running node read its keys, tokens and certificate again.
 
-    It reads --key-file, --tokens-file and secrets given as file:PATH, and disconnects clients whose secret is
-    no longer valid. Run it on the node's machine, as the user who started the node. It does what SIGHUP does,
-    and tells the result. The exit code is 0 if all was reloaded, 1 if an old key or secret stays in use, 2 if
-    several nodes match, and 3 if none is found.
+    It reads --key-file, --tokens-file, --http-cert, --http-key and secrets given as file:PATH, and
+    disconnects clients whose secret is no longer valid. Run it on the node's machine, as the user who started
+    the node. It does what SIGHUP does, and tells the result. The exit code is 0 if all was reloaded, 1 if an
+    old key, secret or certificate stays in use, 2 if several nodes match, and 3 if none is found. A missing
+    certificate file only gives a warning.
     """
     node = choose(wanted, _OTHERS)
     click.echo(plain(f"{node.name}: {reload_node(node)}"))

@@ -2,8 +2,8 @@
 
 import math
 import os
-import re
 import secrets
+from base64 import b64encode
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import replace
@@ -15,6 +15,7 @@ import trio
 
 from api.routes.admin import ReloadError
 from cluster.address import WILDCARDS, format_address
+from dayfly.running.certificate import ServedCertificate
 from dayfly.running.local import VERSION, LocalNode, proof, registered
 from dayfly.running.members import Members
 from eventbus.log import Logger
@@ -45,6 +46,7 @@ class Control:
     Attributes:
         config: the node's, with the secrets as last read.
         on_secrets: each is called with `config` when a secret has been read again.
+        certificate: the listeners set it, if the node has `--http-cert`.
     """
 
     def __init__(self, node: Node, stopping: trio.Event, *, listed: bool) -> None:
@@ -57,6 +59,7 @@ class Control:
         self._warn_at_s = -math.inf
         self.config = node.config
         self.on_secrets: list[Callable[[Config], None]] = []
+        self.certificate: ServedCertificate | None = None
         if node.config.tokens_file is not None:
             self._load_tokens(node.config.tokens_file)
         self._members = Members(node)
@@ -80,8 +83,12 @@ class Control:
         for key, text in config.secret_files:
             flag = f"--{key.replace('_', '-')}"
             steps[f"the secrets of {flag}"] = partial(self._reload_secret, key, flag, text)
+        if self.certificate is not None:
+            steps["the certificate and its key"] = partial(self._reload_certificate, self.certificate)
         if not steps:
-            nothing = "nothing to reload: the node has no --key-file, --tokens-file or file: secret"
+            nothing = (
+                "nothing to reload: the node has no --key-file, --tokens-file, --http-cert or file: secret"
+            )
             _log.info(nothing)
             raise ReloadError(f"{nothing}; other settings need a restart")
         for what, step in steps.items():
@@ -124,6 +131,16 @@ class Control:
         _log.info("secret reloaded", setting=flag, result=result)
         return f"{flag} {result}"
 
+    def _reload_certificate(self, certificate: ServedCertificate) -> str:
+        before = self._node.certificate
+        result = certificate.reload()
+        if self._node.certificate != before:
+            # Local commands trust only the certificate in the node's file. The new file comes before the old
+            # one goes, so that a command always finds one.
+            with self._file.pop_all():
+                self.register()
+        return result
+
     def invite(self, asked: InviteRequest) -> InviteView:
         return self._members.invite(asked)
 
@@ -150,7 +167,7 @@ class Control:
             pid=os.getpid(),
             url=f"{bound.scheme}://{format_address(WILDCARDS.get(host, host), bound.port or 0)}",
             token=self.token,
-            certificate=_first_certificate(config.http_cert) if config.http_cert else "",
+            certificate=b64encode(node.certificate).decode(),
             guarded=bool(config.private or config.http_cert or has_secret),
             private=config.private,
         )
@@ -161,10 +178,12 @@ class Control:
         while self._entry is not None:
             await trio.sleep(FILE_CHECK_S)
             # In a thread, because a home on a network drive can hang.
-            if not await trio.to_thread.run_sync(_has_file, self._entry, abandon_on_cancel=True):
+            entry = self._entry
+            has_file = await trio.to_thread.run_sync(_has_file, entry, abandon_on_cancel=True)
+            if not has_file and entry is self._entry:  # A reload may have replaced the entry meanwhile.
                 self._file.close()
-                if self._write(self._entry):
-                    _log.info("local commands find this node now", path=str(self._entry.path))
+                if self._write(entry):
+                    _log.info("local commands find this node now", path=str(entry.path))
 
     def _write(self, entry: LocalNode) -> bool:
         """Write the node's file, and return whether that worked. If not, warn now and then."""
@@ -187,10 +206,3 @@ def _has_file(entry: LocalNode) -> bool:
     with suppress(OSError, RuntimeError):
         return entry.path.exists()
     return False
-
-
-def _first_certificate(path: Path) -> str:
-    found = re.search(rb"BEGIN [A-Z0-9 ]*CERTIFICATE-----([^-]+)", path.read_bytes())
-    if found is None:
-        raise OSError(f"{path} has no certificate")
-    return "".join(found[1].decode(errors="ignore").split())

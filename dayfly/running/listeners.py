@@ -2,7 +2,7 @@
 
 import socket
 import ssl
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -23,12 +23,12 @@ from api import (
     fast_topics,
     fit_to_files,
     serve,
-    server_context,
 )
 from api.http.state import KeptConnections, ServerState
 from api.trouble import trouble_of
 from cluster.address import format_address
 from cluster.system import error_text
+from dayfly.running.certificate import ServedCertificate
 from dayfly.running.control import Control
 from eventbus.log import Logger
 from node.data.saved_unencrypted import keep_unencrypted, read_unencrypted
@@ -61,14 +61,14 @@ async def start_listeners(
     feeds = Feeds(node, FeedLimits.within(limits))
     statistics = ServerStatistics()
     nursery.start_soon(feeds.run)
-    access = _access(control.config, statistics, control.token)
-    control.on_secrets.append(partial(_use_secrets, access))
+    access = _access(control, statistics)
     _note_unencrypted(nursery, config, access, http_stopped)
 
     async def shutdown() -> None:
         await stopping.wait()
         feeds.close()
 
+    tls = _load_certificate(node, control)
     bind = format_address(*config.http)
     app = create_app(feeds, limits, statistics, access, control)
     server = partial(
@@ -79,7 +79,7 @@ async def start_listeners(
         shutdown=shutdown,
         begin=started,
         access=access,
-        tls=_tls(config),
+        tls=tls,
         also_plain=config.http_plain,
         statistics=statistics,
         fast_routes=fast_routes(node),
@@ -105,7 +105,7 @@ async def start_listeners(
     statistics.upstream = _start_upstream(nursery, node, access, http_stopped, control)
     if config.redis is not None:
         state = ServerState(limits, statistics, access, also_plain=config.http_plain, kept=kept)
-        await nursery.start(_run_redis, feeds, state, config.redis, stopping, redis_stopped)
+        await nursery.start(_run_redis, feeds, state, config.redis, tls, stopping, redis_stopped)
     return http_stopped
 
 
@@ -146,6 +146,7 @@ async def _run_redis(
     feeds: Feeds,
     state: ServerState,
     address: tuple[str, int],
+    tls: Callable[[], ssl.SSLContext] | None,
     stopping: trio.Event,
     stopped: trio.Event,
     task_status: trio.TaskStatus[None],
@@ -156,9 +157,7 @@ async def _run_redis(
     bind = format_address(*address)
     async with trio.open_nursery() as nursery:
         try:
-            port = await nursery.start(
-                serve_redis, feeds, state, bind, _tls(feeds.node.config), stopping.wait
-            )
+            port = await nursery.start(serve_redis, feeds, state, bind, tls, stopping.wait)
         except OSError as error:
             why = error_text(error)
             raise StartError(f"cannot listen on {bind}: {why}; choose another address with --redis") from None
@@ -167,8 +166,10 @@ async def _run_redis(
     stopped.set()
 
 
-def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> Access:
-    admin = sha256(admin_token.encode()).digest()
+def _access(control: Control, statistics: ServerStatistics) -> Access:
+    """Return the rules for clients. Their secrets follow each reload."""
+    config = control.config
+    admin = sha256(control.token.encode()).digest()
     credentials = Credentials(
         config.auth_user, config.auth_password, config.write_token, config.read_token, admin, config.private
     )
@@ -176,7 +177,7 @@ def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> A
     open_retract = config.open_retract or config.validator == "ed25519"
     # A neighbour can claim these names, and would reach a node on loopback through its user's browser.
     machine_names = [] if is_local_only(config.http) else host_names(socket.gethostname())
-    return Access(
+    access = Access(
         config.http_host,
         credentials,
         config.post_rate,
@@ -186,6 +187,8 @@ def _access(config: Config, statistics: ServerStatistics, admin_token: str) -> A
         trusted_proxies=config.trusted_proxy,
         machine_names=frozenset(machine_names),
     )
+    control.on_secrets.append(partial(_use_secrets, access))
+    return access
 
 
 def _note_unencrypted(nursery: trio.Nursery, config: Config, access: Access, stopped: trio.Event) -> None:
@@ -224,10 +227,12 @@ def _use_secrets(access: Access, config: Config) -> None:
     access.grant_watcher.check()
 
 
-def _tls(config: Config) -> ssl.SSLContext | None:
-    if config.http_cert is None:
+def _load_certificate(node: Node, control: Control) -> Callable[[], ssl.SSLContext] | None:
+    """Return the function that gives each new connection its context, or None for a node without TLS."""
+    if node.config.http_cert is None:
         return None
     try:
-        return server_context(config.http_cert, config.http_key)
+        control.certificate = ServedCertificate(node, node.config.http_cert, node.config.http_key)
     except ValueError as error:
         raise StartError(str(error)) from None
+    return control.certificate.context

@@ -252,7 +252,7 @@ def _has_certificate(sock: socket.socket, node: LocalNode) -> bool:
     if not isinstance(sock, ssl.SSLSocket):
         return True
     shown = sock.getpeercert(binary_form=True)
-    # A TRUSTED CERTIFICATE has more data after the DER.
+    # In the file of a node up to 0.10.0, a TRUSTED CERTIFICATE has more data after the DER.
     return shown is not None and b64decode(node.certificate).startswith(shown)
 
 

@@ -37,7 +37,7 @@ async def serve_redis(
     feeds: Feeds,
     state: ServerState,
     bind: str,
-    tls: ssl.SSLContext | None,
+    tls: Callable[[], ssl.SSLContext] | None,
     shutdown: Callable[[], Awaitable[None]] = trio.sleep_forever,
     *,
     task_status: trio.TaskStatus[int],
@@ -78,7 +78,7 @@ async def serve_redis(
 
 
 async def _secured(
-    stream: trio.SocketStream, tls: ssl.SSLContext | None, state: ServerState, *, may_idle: bool
+    stream: trio.SocketStream, tls: Callable[[], ssl.SSLContext] | None, state: ServerState, *, may_idle: bool
 ) -> trio.SSLStream[trio.SocketStream] | None:
     """Return None for a client without TLS."""
     if tls is None:
@@ -86,7 +86,7 @@ async def _secured(
     with trio.fail_after(math.inf if may_idle else LOGIN_S) as scope, state.while_idle(scope):
         if state.also_plain and not await begins_with_tls(stream):
             return None
-    return trio.SSLStream(stream, tls, server_side=True, https_compatible=True)
+    return trio.SSLStream(stream, tls(), server_side=True, https_compatible=True)
 
 
 class _Connection:

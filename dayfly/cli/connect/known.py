@@ -117,8 +117,8 @@ class _Connection(http.client.HTTPConnection):
 
     def _open(self) -> tuple[http.client.HTTPConnection, str]:
         address = self._address
-        for node in address.own_nodes():
-            for _ in range(_PROOF_ATTEMPTS):
+        for _ in range(_PROOF_ATTEMPTS):
+            for node in address.own_nodes():  # Read again, because a new certificate brings a new file.
                 with suppress(NotThatNode):  # it was killed, or is in another network namespace
                     connection = proved_connection(node, self._timeout_s)
                     address.proved.add(address.node)

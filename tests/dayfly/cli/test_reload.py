@@ -1,6 +1,7 @@
 """`dayfly reload`, the administrator's token, and the files of running nodes."""
 
 import signal
+import ssl
 import subprocess
 
 import msgspec
@@ -8,6 +9,7 @@ import pytest
 
 from dayfly.running.local import (
     LocalNode,
+    ask_as_admin,
     nodes_folder,
     registered,
     reload_node,
@@ -15,10 +17,13 @@ from dayfly.running.local import (
     stop_node,
 )
 from node.client import NodeUnreachable
+from node.http_client.connection import fingerprint_of
+from node.settings.self_signed import new_private_key, self_signed
 from tests.api.nodes import lone_node
+from tests.certificates import make_certificate
 from tests.dayfly.cli.fake_nodes import impostor
 from tests.dayfly.commands import dayfly
-from tests.processes import wait_until
+from tests.processes import free_port, wait_until
 from tests.system.durable import log_lines
 
 WRITE, READ = "w" * 32, "r" * 32
@@ -138,8 +143,36 @@ def test_https_trusts_exactly_the_certificate_of_the_node(tmp_path, keys, reload
     subprocess.run(make.split(), check=True, capture_output=True)
     pem.chmod(0o600)
     with lone_node("--key-file", str(keys), "--http-cert", str(pem), tls=True):
-        pem.unlink()  # as after a renewal, the node still serves the old one
-        assert reload().code == 0
+        pem.unlink()
+        done = reload()
+        assert (done.code, f"warning: {pem} not found" in done.out) == (0, True)
         (local,) = running_nodes()
         with pytest.raises(NodeUnreachable, match="not at that address"):
             reload_node(msgspec.structs.replace(local, certificate="AAAA"))
+
+
+def test_reload_serves_a_new_certificate_and_keeps_the_old_one_if_the_new_one_is_unusable(tmp_path, reload):
+    def served():
+        return {ssl.get_server_certificate(("127.0.0.1", port)) for port in (node.port, redis)}
+
+    def assert_refused(cause):
+        done = reload()
+        assert (done.code, cause in done.err, served()) == (1, True, {old}), done.err
+
+    certificate, key = make_certificate(tmp_path)
+    old, redis = certificate.read_text(), free_port()
+    files = ("--http-cert", str(certificate), "--http-key", str(key))
+    with lone_node(*files, "--redis", str(redis), "--public-url", "https://a.test", tls=True) as node:
+        assert "the certificate is unchanged" in reload().out
+        key.write_bytes(private_key := new_private_key())
+        assert_refused("does not belong")
+        certificate.write_bytes(self_signed(private_key, [], wall_ms=10**12))
+        assert_refused("expired on 2003-")
+
+        make_certificate(tmp_path, hosts=("a.test",))
+        done, new = reload(), certificate.read_text()
+        assert (done.code, served()) == (0, {new}), done.err
+        fingerprint = fingerprint_of(ssl.PEM_cert_to_DER_cert(new))
+        assert fingerprint in done.out
+        (local,) = running_nodes()
+        assert fingerprint in str(ask_as_admin(local, "GET", "/v1/phone", dict))

@@ -1,0 +1,91 @@
+"""The certificate of a node's client ports, which a reload can replace.
+
+Each pair of files gets a TLS context of its own. Loading a pair into the context in use would break that
+context if the pair is unusable, and would let clients resume sessions of the old certificate.
+"""
+
+import ssl
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+
+from api import server_context
+from eventbus.log import Logger
+from node.core import Core
+from node.http_client.connection import fingerprint_of, unverified_context
+from node.settings.certificates import PEM_BYTES_MAX
+
+_log = Logger("dayfly.node")
+
+
+class ServedCertificate:
+    """Loads the files, and keeps `node.certificate` current. Raises ValueError, which names the fix."""
+
+    def __init__(self, node: Core, certificate: Path, key: Path | None) -> None:
+        self._node = node
+        self._certificate = certificate
+        self._key = key
+        # The digests come first. If a file is replaced while it loads, the next reload then sees a change.
+        self._digests = self._read_digests()
+        self._context = server_context(certificate, key)
+        node.certificate = _shown_by(self._context)
+
+    def context(self) -> ssl.SSLContext:
+        """Return the context for a new connection."""
+        return self._context
+
+    def reload(self) -> str:
+        """Serve the files if they have changed, and return the result for the user.
+
+        Raises ValueError if a changed pair cannot be used. The old certificate then stays in use.
+        """
+        digests = self._read_digests()
+        if digests.items() <= self._digests.items():
+            if missing := [str(path) for path in self._digests if path not in digests]:
+                warning = f"{' and '.join(missing)} not found; the old certificate stays in use"
+                _log.warning(warning)
+                return f"warning: {warning}"
+            return "the certificate is unchanged"
+        context = server_context(self._certificate, self._key)
+        shown = _shown_by(context)
+        self._refuse_expired(shown)
+        self._digests, self._context, self._node.certificate = digests, context, shown
+        _log.info("certificate reloaded", sha256=fingerprint_of(shown))
+        return f"certificate reloaded, with the SHA-256 fingerprint {fingerprint_of(shown)}"
+
+    def _read_digests(self) -> dict[Path, bytes]:
+        """Return the digest of each file that exists. It is empty if the file cannot be read."""
+        digests = {}
+        for path in filter(None, (self._certificate, self._key)):
+            try:
+                if path.is_file():  # Opening a pipe would block the event loop.
+                    with path.open("rb") as file:
+                        digests[path] = sha256(file.read(PEM_BYTES_MAX)).digest()
+            except OSError:
+                digests[path] = b""
+        return digests
+
+    def _refuse_expired(self, der: bytes) -> None:
+        from cryptography import x509  # most nodes do not need it
+
+        end = x509.load_der_x509_certificate(der).not_valid_after_utc
+        if end.timestamp() * 1000 < self._node.wall_ms():
+            raise ValueError(f"the certificate in {self._certificate} expired on {end:%Y-%m-%d}; renew it")
+
+
+def _shown_by(context: ssl.SSLContext) -> bytes:
+    """Return the certificate that clients of `context` get, as DER. Raises ValueError.
+
+    Python's `ssl` tells that only to a client, so this does a handshake in memory.
+    """
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    server = context.wrap_bio(to_server, to_client, server_side=True)
+    client = unverified_context().wrap_bio(to_client, to_server)
+    try:
+        # With a retry of the hello, or with TLS 1.2, the client needs three turns.
+        for side in (client, server) * 3:
+            with suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+    except ssl.SSLError as error:
+        raise ValueError(f"no client can use --http-cert ({error.reason}); make another one") from None
+    return client.getpeercert(binary_form=True) or b""
