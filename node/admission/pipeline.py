@@ -403,11 +403,13 @@ class Admission:
         try:
             if ttl is not None:
                 ttl_s = duration_s(str(ttl), math.inf)
-                if not (ttl_s.is_integer() and TTL_S_MIN * 1000 <= ttl_s * 1000 <= self._ttl_ms):
+                if ttl_s * 1000 > self._ttl_ms:
                     raise ValueError(
-                        f"{ttl!r} must be whole seconds, from {TTL_S_MIN}s to the cluster's "
-                        f"{self._ttl_ms / 1000:g}s"
+                        f"{ttl!r} is longer than the cluster's {self._ttl_ms / 1000:g}s; "
+                        "to keep records longer, raise --ttl on all nodes, up to 7d"
                     )
+                if not ttl_s.is_integer() or ttl_s < TTL_S_MIN:
+                    raise ValueError(f"{ttl!r} must be whole seconds, and at least {TTL_S_MIN}s")
                 # If the client has signed the record, the label must stay as it was signed.
                 if ttl_s * 1000 < self._ttl_ms or posted.signature is not None:
                     attributes["ttl"] = str(int(ttl_s))

@@ -144,6 +144,13 @@ def test_bad_attributes_are_refused_by_name(
         assert any(name in submission.verdict.reason for name in ("colour", "title", "too long", "ttl"))
 
 
+def test_a_ttl_above_the_clusters_names_the_setting(admission: Replica) -> None:
+    assert post(admission, ttl="3d").verdict.reason == (
+        "ttl: '3d' is longer than the cluster's 86400s; to keep records longer, raise --ttl on all nodes, "
+        "up to 7d"
+    )
+
+
 def test_the_same_record_is_the_same_text_with_the_same_label(admission: Replica) -> None:
     """Without a label only the text must be equal. A conflict names the attribute that differs."""
     first: Record | None = post(admission, id="a", attributes={"title": "Door"}).record
