@@ -76,6 +76,7 @@ class NodeSettings:
             nodes = [usual_node(or_demo=self.or_demo, quiet=quiet)]
         client = Client(*nodes)
         client.transport.warn = warn
+        client.transport.warns_of_patterns = False
         client.addresses = [
             KnownAddress(node_url(each), self.user, self.token, self.ca, self.named, self.only_given)
             for each in nodes

@@ -8,7 +8,7 @@ from dayfly.cli.options import text_to_send
 from node.client import Client
 from node.client.missed_names import missed_names
 from node.client.selection import Selection, start_of_ids
-from node.inputs.prefix import prefix_warning
+from node.inputs.prefix import prefix_warning, start_of_pattern
 from node.process.terminal import warn
 from node.system import shell_line
 
@@ -34,9 +34,10 @@ def prefixes_to_read(ctx: click.Context, param: click.Parameter, values: tuple[s
 def names_to_read(ctx: click.Context, param: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:
     for name in names:
         text_to_send(ctx, param, name)
-        if name.endswith(("/", "*")) and not ctx.resilient_parsing:
-            fix = shell_line(["--prefix", name.rstrip("*")])
-            warn(f"--name takes one whole name; for all that begins with {name.rstrip('*')!r}, write {fix}")
+        start = name if name.endswith("/") else start_of_pattern(name)
+        if start is not None and not ctx.resilient_parsing:
+            fix = shell_line(["--prefix", start])
+            warn(f"--name takes one whole name; for all that begins with {start!r}, write {fix}")
     return names
 
 

@@ -1,4 +1,7 @@
-"""Finds a prefix that selects a name but not the ids of its values, as `home/temp` does."""
+"""Finds a prefix that misses the names it was meant for.
+
+`home/temp` selects a name but not the ids of its values, and `home/*` is taken literally.
+"""
 
 import threading
 from collections.abc import Iterator, Sequence
@@ -13,6 +16,7 @@ from node.client.request import NodeAddress
 from node.client.selection import Selection, start_of_ids
 from node.client.transport import Transport
 from node.http_client.errors import DayflyError
+from node.inputs.prefix import start_of_pattern
 from node.schema.results import Series
 
 # How many names under a prefix are looked at. Each comes with its newest value.
@@ -50,6 +54,16 @@ def missed_names(client: BaseClient, selection: Selection) -> Iterator[MissedNam
 def _doubtful_prefixes(selection: Selection) -> list[str]:
     """Return the prefixes that can have this mistake. Most cannot, and cost no request."""
     return [each for each in selection.prefixes if not start_of_ids(each).startswith(selection.prefixes)]
+
+
+def warn_of_patterns(transport: Transport, selection: Selection) -> None:
+    """Warn of each prefix or name that looks like a pattern, because its watch would stay silent."""
+    if not transport.warns_of_patterns:
+        return
+    for kind, texts in (("prefix", selection.prefixes), ("name", sorted(selection.names))):
+        for text in texts:
+            if (start := start_of_pattern(text)) is not None:
+                transport.warn(f"the {kind} {text!r} is no pattern; write prefix={start!r}")
 
 
 class NameAdvice:

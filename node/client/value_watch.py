@@ -20,6 +20,7 @@ from random import Random
 from typing import NamedTuple
 
 from node.client.encoding import record_path, with_query
+from node.client.missed_names import warn_of_patterns
 from node.client.prefetch import deadline_after
 from node.client.progress import NodeChoice, decode_event, decode_record
 from node.client.request import NodeAddress
@@ -62,6 +63,7 @@ class ValueWatch(BaseWatch[Change]):
         *,
         wait_for_node: bool = False,
     ) -> None:
+        warn_of_patterns(transport, Selection(str(prefix)))
         choice = NodeChoice([each.node for each in addresses], Random(secrets.randbits(64)))
         streams = Streams(addresses, transport, timeout_s, choice, wait_for_node=wait_for_node)
         super().__init__(streams, self._make_value_reader(streams, prefix).changes)

@@ -19,7 +19,7 @@ from typing import Any, Self, TypeVar
 import msgspec
 
 from node.client.absence import Absence
-from node.client.missed_names import NameAdvice
+from node.client.missed_names import NameAdvice, warn_of_patterns
 from node.client.prefetch import Prefetch, deadline_after
 from node.client.progress import Delivery, Progress, StreamPosition, WatchState
 from node.client.request import RESPONSE_TIMEOUT_S, NodeAddress
@@ -145,6 +145,7 @@ class Watch(BaseWatch[ReceivedRecord]):
         position = StreamPosition(nodes, start.state.since, resume, Random(secrets.randbits(64)), is_wanted)
         transport = transport or Transport()
         streams = Streams(addresses, transport, timeout_s, position, wait_for_node=wait_for_node)
+        warn_of_patterns(transport, selection)
         absence = Absence(resume, transport.warn)
         advice = NameAdvice(addresses, transport, timeout_s, selection)
         super().__init__(streams, partial(_deliveries, streams, position, start, selection, absence, advice))

@@ -21,14 +21,20 @@ def prefix_warning(prefix: str, option: str, *, repeatable: bool = False, makes_
         if repeatable:
             return f"{prefix!r} is one prefix; for several, write {' '.join(fixes)}"
         return f"{prefix!r} is one prefix, not a list; write {fixes[0]}"
-    if "*" in prefix or prefix.endswith("/#"):  # MQTT's wildcard is #.
-        start = prefix.partition("*")[0].removesuffix("#")
+    if (start := start_of_pattern(prefix)) is not None:
         return f"the prefix {prefix!r} is no pattern; write {shell_line([option, start])}"
     if re.fullmatch(r"/[\w-]+/?", prefix):  # This is how a topic stands in a URL.
         return f"a topic's ids begin without a slash; write {shell_line([option, prefix.strip('/') + '/'])}"
     if makes_ids and "/" not in prefix and prefix[-1:].isalnum():
         return f"without a slash, {prefix!r} is no topic; write {shell_line([option, prefix + '/'])}"
     return ""
+
+
+def start_of_pattern(text: str) -> str | None:
+    """Return the text before the first wildcard of a shell or of MQTT, or None if there is no wildcard."""
+    # MQTT's wildcards are whole levels, so `c++/` has none.
+    wildcard = re.search(r"\*|(?<![^/])(\+(?![^/])|#$)", text)
+    return text[: wildcard.start()] if wildcard else None
 
 
 def _looks_like_list(prefix: str) -> bool:

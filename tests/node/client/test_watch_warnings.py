@@ -108,3 +108,15 @@ def test_a_watch_needs_no_request_beside_its_stream(client, warnings):
         assert watch.next(30).raw == "hello"
     assert all(request.startswith("GET /v1/stream?") for request in requests)
     assert warnings() == []
+
+
+@pytest.mark.parametrize("pattern", ["home/*", "home/#", "home/+/temp", "home/+"])
+def test_a_pattern_gets_one_warning(client, warnings, pattern):
+    with client.watch(prefix=["c++/", pattern, "issue#"]) as watch:
+        client.post("plain", prefix="c++/")
+        assert watch.next(30).raw == "plain"
+    client.watch_values(pattern).close()
+    client.watch(names=pattern).close()
+    assert warnings() == [
+        f"the {kind} {pattern!r} is no pattern; write prefix='home/'" for kind in ("prefix", "prefix", "name")
+    ]
