@@ -20,6 +20,7 @@ from api.routes.misplaced import parse_lenient, warning_of
 from api.websockets.socket import GOING_AWAY, TRY_AGAIN_LATER, UNSUPPORTED_DATA, Closed, Socket
 from eventbus import Wakeup
 from node.admission import PostedRecord
+from node.inputs.json_text import ignored_note
 from validator import ID_BYTES_MAX
 
 # Reading pauses at this many pending messages. Answering them all takes about 2 ms.
@@ -35,6 +36,8 @@ BATCH_MAX: Final = 1000
 NAME_CHARS_MAX: Final = 64
 
 Ref = int | float | str | None
+
+_NO_NAMES: Final = "a WebSocket selects only by `prefix`; filter its records, or use /v1/stream?name=NAME"
 
 
 class ClientMessage(msgspec.Struct, frozen=True):
@@ -88,6 +91,13 @@ class _RefOnly(msgspec.Struct):
     ref: Ref = None
 
 
+class _NamesOnly(msgspec.Struct):
+    """The fields by which other feeds and the clients select names. Any JSON is valid in them."""
+
+    name: msgspec.Raw = msgspec.Raw(b"null")
+    names: msgspec.Raw = msgspec.Raw(b"null")
+
+
 class _ExactMessage(ClientMessage, frozen=True, forbid_unknown_fields=True):
     """Fails on any other field, so that `parse_lenient` can look at it."""
 
@@ -100,6 +110,7 @@ class _WarnedMessage(ClientMessage, frozen=True):
 
 _DECODER = msgspec.json.Decoder[ClientMessage](_ExactMessage)
 _REF_DECODER = msgspec.json.Decoder(_RefOnly)
+_NAMES_DECODER = msgspec.json.Decoder(_NamesOnly)
 _encode = msgspec.json.Encoder().encode
 
 
@@ -166,6 +177,9 @@ class JsonSession:
         names = ClientMessage.__struct_fields__
         ignored: list[str] = []
         message = _checked(parse_lenient(self._feeds.node, data, _DECODER, names, _what_it_posts, ignored))
+        if message.op == "subscribe":
+            sent = msgspec.structs.asdict(parse_json(data, _NAMES_DECODER))
+            ignored += [ignored_note(key, _NO_NAMES) for key in sent if bytes(sent[key]) != b"null"]
         if ignored:
             return _WarnedMessage(**msgspec.structs.asdict(message), warning=warning_of(ignored))
         return message

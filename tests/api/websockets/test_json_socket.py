@@ -193,6 +193,19 @@ async def test_the_rate_limit_counts_posts_on_a_websocket() -> None:
         assert "too-many" in [answer.get("code") for answer in answers]
 
 
+@pytest.mark.parametrize("field", [{"name": "home/temp"}, {"names": ["home/temp"]}])
+async def test_subscribe_warns_that_it_ignores_names(field) -> None:
+    async with live() as it:
+        socket = await it.websocket("/v1/ws")
+        answer = await socket.ask(op="subscribe", **field)
+        assert answer["event"] == "subscribed"
+        assert answer["warning"].startswith(f"`{min(field)}` was ignored: ")
+        post(it.node, "of another name")
+        assert (await socket.json())["raw"] == "of another name"
+        assert "warning" not in await socket.ask(op="subscribe", feed="b", name=None)
+        assert "warning" not in await socket.ask(op="post", raw="x", **field)
+
+
 async def test_feeds_of_one_socket_are_bounded() -> None:
     async with live(feed_limits=FeedLimits(subscriptions_max=2)) as it:
         socket = await it.websocket("/v1/ws")
