@@ -17,6 +17,7 @@ from copy import copy
 from pathlib import Path
 from pkgutil import resolve_name
 from textwrap import dedent, fill
+from typing import Any
 
 import click
 
@@ -112,8 +113,8 @@ def python_api() -> Iterator[str]:
     yield "# Python reference"
     yield (
         "These are the names in `dayfly`.\n"
-        "[Python client](../client.md) has examples. `help(dayfly.Client.post)` explains each argument and\n"
-        "exception of a method."
+        "[Python client](../client.md) has examples. `help(dayfly.Client.post)` also has the details\n"
+        "and the exceptions of a method."
     )
     public = {name: getattr(dayfly, name) for name in dayfly.__all__}
     for name in sorted(public, key=lambda name: (name != "Client", not name.endswith("Client"), name)):
@@ -121,26 +122,43 @@ def python_api() -> Iterator[str]:
         if name == "ACCEPT":
             yield "The `Verdict` with which a validator accepts a record."
         elif inspect.isfunction(public[name]):
-            (function,) = ast.parse(inspect.getsource(public[name])).body
-            assert isinstance(function, ast.FunctionDef)
-            yield list_item("", function)
+            yield list_item(definition(public[name]))
         elif public[name].__name__ == name or public[name] is dayfly.StoredRecord:
             yield from describe(public[name])
         else:
             yield f"Another name for `{public[name].__name__}`."
 
 
+def definition(source: Any) -> Any:
+    """Return the syntax tree of a class or a function, with the values of constants as its defaults."""
+    # From the source, because `inspect.signature` prints annotations differently in each Python version.
+    (tree,) = ast.parse(inspect.getsource(source)).body
+    constants = vars(sys.modules[source.__module__])
+
+    def resolved(default: Any) -> Any:
+        value = constants.get(default.id) if isinstance(default, ast.Name) else None
+        return ast.Constant(value) if isinstance(value, str | int | float) else default
+
+    for node in ast.walk(tree):
+        if isinstance(node, ast.arguments):
+            node.defaults = [*map(resolved, node.defaults)]
+            node.kw_defaults = [*map(resolved, node.kw_defaults)]
+    return tree
+
+
 def describe(cls: type) -> Iterator[str]:
     """Yield the summary of a class, its fields and its methods."""
-    # From the source, because `inspect.signature` prints annotations differently in each Python version.
-    (node,) = ast.parse(inspect.getsource(cls)).body
-    assert isinstance(node, ast.ClassDef)
+    node = definition(cls)
     yield summary(node)
-    fields = [ast.unparse(item.target) for item in node.body if isinstance(item, ast.AnnAssign)]
-    fields = [f"`{name}`" for name in fields if not name.startswith("_")]
-    if fields:
+    owners = [definition(each) for each in reversed(cls.__mro__) if is_ours(each)]
+    fields = [
+        ast.unparse(item.target) for own in owners for item in own.body if isinstance(item, ast.AnnAssign)
+    ]
+    if fields := [f"`{name}`" for name in dict.fromkeys(fields) if not name.startswith("_")]:
         yield fill(f"Fields: {', '.join(fields)}.", WIDTH)
-    yield field_table(node)
+    if meanings := {names: text for own in owners for names, text in entries(own, "Attributes")}:
+        rows = [f"| {names} | {text} |" for names, text in meanings.items()]
+        yield "\n".join(["| field | meaning |", "|---|---|", *rows])
     for base in cls.__bases__:
         if base.__name__ in dayfly.__all__ or issubclass(base, Exception):
             yield f"It is a subclass of `{base.__name__}`."
@@ -148,10 +166,9 @@ def describe(cls: type) -> Iterator[str]:
     for base in cls.__bases__:
         if base.__name__.startswith("Base"):  # It has no section, so its methods are listed here.
             own = {method.name for method in methods}
-            inherited = ast.walk(ast.parse(inspect.getsource(base)))
             methods += [
                 item
-                for item in inherited
+                for item in ast.walk(definition(base))
                 if isinstance(item, Function) and item.name not in own and summary(item)
             ]
     methods = [method for method in methods if method.name == "__init__" or not method.name.startswith("_")]
@@ -161,31 +178,31 @@ def describe(cls: type) -> Iterator[str]:
         names = [f"`{name}`" for name in vars(cls) if not name.startswith("_") and name != "aclose"]
         yield fill(f"It has `aclose`, and these methods of `Client`: {', '.join(names)}.", WIDTH)
     else:
-        yield "\n".join(list_item(node.name, method) for method in methods)
+        yield "\n".join(list_item(method, node) for method in methods)
 
 
-def field_table(node: ast.ClassDef) -> str:
-    """Return the section `Attributes:` of a class's docstring as a table, or "" if there is none."""
-    _, _, rest = (ast.get_docstring(node) or "").partition("\nAttributes:\n")
-    if not rest:
-        return ""
+def is_ours(cls: type) -> bool:
+    """Return whether a class is defined in this project."""
+    return (ROOT / cls.__module__.partition(".")[0] / "__init__.py").exists()
+
+
+def entries(node: ast.ClassDef | Function, title: str) -> Iterator[tuple[str, str]]:
+    """Yield the quoted names and the text of each entry in a section of a docstring, such as `Args:`."""
+    _, _, rest = (ast.get_docstring(node) or "").partition(f"\n{title}:\n")
     section = dedent(rest.split("\n\n")[0])
-    rows = ["| field | meaning |", "|---|---|"]
-    for entry in re.split(r"\n(?=\S)", section):  # An indented line continues its entry.
-        names, meaning = " ".join(entry.split()).split(": ", 1)
-        quoted = ", ".join(f"`{name}`" for name in names.split(", "))
-        rows.append(f"| {quoted} | {meaning} |")
-    return "\n".join(rows)
+    for entry in filter(None, re.split(r"\n(?=\S)", section)):  # An indented line continues its entry.
+        names, text = " ".join(entry.split()).split(": ", 1)
+        yield ", ".join(f"`{name}`" for name in names.split(", ")), text
 
 
-def list_item(class_name: str, method: Function) -> str:
-    """Return a method's signature, without the types of its arguments, and its summary."""
+def list_item(method: Function, owner: ast.ClassDef | None = None) -> str:
+    """Return a method's signature without the types of its arguments, its summary and its `Args:`."""
     for argument in ast.walk(method.args):
         if isinstance(argument, ast.arg):
             argument.annotation = None
     arguments = re.sub(r"^(self|cls)(, )?", "", ast.unparse(method.args))
-    if method.name == "__init__":
-        return f"- `{class_name}({arguments})`"
+    if owner and method.name == "__init__":
+        return f"- `{owner.name}({arguments})`{argument_list(owner)}{argument_list(method)}"
     signature = method.name
     if "property" not in map(ast.unparse, method.decorator_list):
         signature += f"({arguments})"
@@ -193,7 +210,11 @@ def list_item(class_name: str, method: Function) -> str:
         signature = f"async {signature}"
     if method.returns:
         signature += f" -> {ast.unparse(method.returns)}".replace("lazy.", "")  # See node/client/client.py.
-    return f"- `{signature}`<br>\n  {summary(method)}".removesuffix("<br>\n  ")
+    return f"- `{signature}`<br>\n  {summary(method)}".removesuffix("<br>\n  ") + argument_list(method)
+
+
+def argument_list(node: ast.ClassDef | Function) -> str:
+    return "".join(f"\n  - {names}: {text}" for names, text in entries(node, "Args"))
 
 
 def summary(node: ast.ClassDef | Function) -> str:

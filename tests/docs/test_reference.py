@@ -1,9 +1,11 @@
 """The reference pages list every setting, route and error code, with the same defaults as the code."""
 
+import re
 import subprocess
 import sys
 
 from api.errors import STATUS_BY_CODE
+from dayfly import CheckStatus
 from node.settings.table import SETTINGS
 from tests.api.nodes import lone_node
 from tests.processes import ROOT
@@ -35,6 +37,14 @@ def test_every_error_code_stands_with_its_status() -> None:
     rows = HTTP_PAGE.splitlines()
     for code, status in STATUS_BY_CODE.items():
         assert any(f"`{code}`" in row and row.startswith(f"| {status} |") for row in rows), code
+
+
+def test_the_python_reference_has_arguments_defaults_and_inherited_fields() -> None:
+    page = (ROOT / "docs/reference/python.md").read_text()
+    assert "\n  - `wait_for_node`: " in page
+    assert re.findall(r"\w+=[A-Z_]{2,}[,)]", page) == []
+    fields = page.partition("## CheckStatus")[2].partition("Fields: ")[2].partition(".")[0]
+    assert re.findall(r"`(\w+)`", fields) == [*CheckStatus.__struct_fields__]
 
 
 def test_the_generated_pages_are_current() -> None:
