@@ -1,7 +1,9 @@
 """Which proxy leads to a URL, by `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
 
-Only destinations use a proxy. A node may have these variables for other programs, and still reach its
+These rules are for destinations. A node may have the variables for other programs, and still reach its
 receiver directly. So private addresses never go to the proxy, and what it does not pass on goes direct.
+
+Buckets do not follow these rules: obstore reads the variables itself, and exempts only `NO_PROXY`.
 """
 
 import http.client
