@@ -4,6 +4,7 @@ Only names, ports and paths are replaced. Everything listens on loopback, and ea
 address of its own.
 """
 
+import gzip
 import http.client
 import json
 import os
@@ -34,7 +35,7 @@ from tests.programs import wait_for_port
 pytestmark = pytest.mark.heavy
 
 PAGE = (ROOT / "docs/deploy/proxy.md").read_text()
-SITE, BIND, _, STREAM, LISTEN = re.findall(r"```nginx\n(.*?)```", PAGE, re.DOTALL)
+SITE, BIND, GZIP, _, STREAM, LISTEN = re.findall(r"```nginx\n(.*?)```", PAGE, re.DOTALL)
 (CADDYFILE,) = re.findall(r"```caddyfile\n(.*?)```", PAGE, re.DOTALL)
 SERVER, HOME = re.findall(r"^dayfly up (.*)", PAGE, re.MULTILINE)
 NGINX = "/usr/sbin/nginx"
@@ -214,6 +215,17 @@ def test_nginx_logs_no_query(tmp_path) -> None:
         log = tmp_path / "dayfly.log"
         wait_until(lambda: "GET /healthz" in log.read_text(), "the request is logged")
         assert "secret" not in log.read_text()
+
+
+def test_nginx_compresses_lists_but_no_feed(tmp_path) -> None:
+    with running("nginx", tmp_path, site=SITE.replace("location / {\n", "location / {\n" + GZIP)) as site:
+        text = "it rains " * 1000
+        site.node.post(text, "news/1")
+        status, body = site.ask(1, "GET", "/v1/records", accept_encoding="gzip")
+        assert (status, json.loads(gzip.decompress(body))["records"][0]["raw"]) == (200, text)
+        with site.connect(2) as connection:
+            connection.request("GET", "/v1/stream?since=all", headers={"accept-encoding": "gzip"})
+            assert any(text.encode() in line for line in connection.getresponse())
 
 
 def test_feeds_are_not_buffered(site) -> None:
