@@ -80,7 +80,7 @@ def _existing(ctx: click.Context, param: click.Parameter, patterns: tuple[str, .
     is_flag=False,
     flag_value="ready",
     metavar="[all|N|ready]",
-    help="Wait until all or N nodes have the file. --wait or --wait ready also waits for encoding.",
+    help="Wait until all reachable or N nodes have the file. --wait or --wait ready also waits for encoding.",
 )
 @click.option(
     "--timeout",

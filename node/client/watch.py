@@ -62,7 +62,8 @@ class BaseWatch(Iterator[Item]):
     def report(self) -> Callable[[str], None]:
         """Set this to get a sentence when no node answers any more, and when one answers again.
 
-        It is called in the thread that waits for the next item.
+        It is called in the thread that waits for the next item. During one outage it can be called
+        repeatedly: once more for each node whose certificate is not trusted.
         """
         return self._reporter.report
 
@@ -115,8 +116,9 @@ class Watch(BaseWatch[ReceivedRecord]):
     """An iterator that waits for new records and returns each once. To end it, call `close` from any thread.
 
     If a node fails, the watch continues with the next. If two texts are posted under one id at the same
-    moment, the cluster keeps one, but the watch can return both. After a timeout, a caught Ctrl-C or one of
-    the errors below, the watch can be read again, and has lost no record.
+    moment, the cluster keeps the one with the earlier `time_stamp`, but the watch can return both, in either
+    order. After a timeout, a caught Ctrl-C or one of the errors below, the watch can be read again, and has
+    lost no record.
 
     Raises:
         NodeUnreachable: no node has answered this watch yet, and `wait_for_node` is false.

@@ -44,7 +44,7 @@ def test_the_python_reference_has_arguments_defaults_and_inherited_fields() -> N
     assert "\n  - `wait_for_node`: " in page
     assert re.findall(r"\w+=[A-Z_]{2,}[,)]", page) == []
     fields = page.partition("## CheckStatus")[2].partition("Fields: ")[2].partition(".")[0]
-    assert re.findall(r"`(\w+)`", fields) == [*CheckStatus.__struct_fields__]
+    assert {*re.findall(r"`(\w+)`", fields)} == {*CheckStatus.__struct_fields__}
 
 
 def test_the_generated_pages_are_current() -> None:

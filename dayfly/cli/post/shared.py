@@ -19,7 +19,7 @@ wait_option = click.option(
     "--wait",
     callback=text_to_send,
     metavar="all|N",
-    help="Wait until all nodes, or N nodes, have confirmed the change.",
+    help="Wait until all reachable nodes, or N nodes, confirm the change.",
 )
 timeout_option = click.option(
     "--timeout",
