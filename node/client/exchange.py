@@ -210,7 +210,10 @@ class Exchange(msgspec.Struct, kw_only=True):
         return self._send(self._wrapped(connection.http), may_keep=False)
 
     def _connect(self) -> Connection:
-        """Return a new connection. A connect cannot be resumed, so a slow node gets ever longer attempts."""
+        """Return a new connection.
+
+        A connect cannot be resumed, so each attempt on a slow node gets twice the time of the one before.
+        """
         deadline_s = time.monotonic() + self.timeout_s
         limit_s = self.timeout_s
         resolver = self.health.resolver

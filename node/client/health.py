@@ -8,7 +8,8 @@ A probe is `GET /readyz` on a connection and in a thread of its own. A node has 
 Only calls start probes, so an unused client has no threads. A client with one address never probes.
 
 On a slow link, a probe outlasts its caller's wait, and its result serves the next caller. Whether a probe is
-late is judged by the probes of the other nodes, so no constant has to fit both a LAN and a satellite.
+late is judged by the probes of the other nodes, so no constant has to fit both a LAN and a satellite. So
+failover takes longer there, but a node is not left for the slowness of a link that all nodes share.
 
 Each address of a host name counts as a node. The methods take lists of names, and expand them.
 """
