@@ -20,6 +20,26 @@ An *outage* is any time without a link, so a restart or a sleep is one too. Inva
 3. On a cluster's only watched member, a loss is dismissed as it begins, and only the log tells of it. All
    other members may be away there, so a time without a link is no fault.
 
+Two boards that boot with the same old time agree with each other, and still lose their posts when their
+clocks are set. So a step of the clock counts as a correction if all of these hold (`ClockWatch`):
+
+- It ends the latest post of this run in the first half of that post's life. A suspend is no step.
+- The node has not reached some member since its start.
+- The node started less than an hour ago, or a peer that had not accepted its clock before has refused it.
+
+Any other step is taken for a virtual machine that resumes, so agreed posts that it ends are lost in silence.
+A loss also reaches no destination if no linked node can send for about a minute before the loss ends.
+
+A loss can begin although all posts have arrived:
+
+- The node loses its power or its link, or sleeps, within about 8 s of a post, and stays away for a TTL. A
+  clean stop first waits about a second for an agreement. A laptop asks sooner (`delivery_probes.py`), so on a
+  LAN it can sleep half a second after a lone post, or 1.5 s after several.
+- The node keeps retracting for a whole TTL, while each of its peers keeps posting or retracting.
+- A backlog or a full store has kept the nodes from agreeing.
+- The clock was ahead by a TTL only for a while.
+- A virtual machine resumes after a TTL, and meets the three conditions above.
+
 Times are Unix milliseconds by this node's clock, and 0 means none. So a jump forward ends a span exactly if
 it ends the first post.
 """

@@ -20,6 +20,11 @@ a clock goes on.
 Where a claim is missing, as with a new node or an earlier release, a node is taken to be wrong if the other
 side has a link, if its own clock has jumped since a peer last agreed with it, or else if it is the newcomer.
 That is the node that joins the other, or the younger of two that look for each other.
+
+With a cluster key, a difference of more than about a day makes the TLS handshake fail. A stranger could fake
+that error, so a node believes it only from a `--join` address or the address of an earlier peer. Nodes that
+meet by multicast alone therefore keep accepting posts, unless their time is before `PLAUSIBLE_FROM_MS`. Two
+new nodes that `--join` each other both refuse.
 """
 
 from collections.abc import Callable, Mapping

@@ -1,6 +1,7 @@
 """What a damaged file of the registry has cost, and whether peers have made up for it. No I/O.
 
 The files hold a `Mark` of each entry apart from the entry itself, so a node usually knows what it has lost.
+If the first line of a file is damaged too, it does not, and a peer that lacks the entries can end the loss.
 """
 
 from typing import NamedTuple, Self

@@ -2,8 +2,11 @@
 
 A loss has two parts:
 
-- Known records. Each was in a bad row, whose key has its digest. It is missing until it is stored again.
-- Unknown records, after a broken file was rewritten. Only a comparison with a peer can end this part.
+- Known records. Each was in a bad row, whose key has its digest. It is missing until it is stored again. If
+  it was retracted meanwhile, or its whole key is destroyed, it can count as missing until it has expired.
+- Unknown records, after a broken file was rewritten or beyond `KNOWN_MAX` bad rows. Only a comparison with a
+  peer can end this part. A peer that links with at most half as many records is probably new, and does not
+  count. A peer that was off when the records were posted does count, although it lacks them.
 
 The *note* is a file that carries the loss across restarts. Invariants:
 

@@ -2,7 +2,8 @@
 
 Each row is checked against the digest in its key, and a bad row costs only its record. If SQLite's structure,
 the order of the keys or the count of the rows is broken, the readable records are copied to a new journal, in
-order of time, and the old one is set aside. `Loss` notes what is missing, and peers supply it.
+order of time, and the old one is set aside. `Loss` notes what is missing, and peers supply it. SQLite
+finds some pages only through others, so one damaged page can cost more than its own records.
 
 Loading and copying work in batches, so a journal may be much larger than the memory.
 """

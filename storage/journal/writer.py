@@ -5,7 +5,9 @@ goes before its replacement is saved. A failed write stays queued and is retried
 state, and is never held during I/O.
 
 The first `_urgent` changes of the queue are written at once. Those behind them are deferred: they join the
-next write, which begins at most `DEFER_S_MAX` after the last commit.
+next write, which begins at most `DEFER_S_MAX` after the last commit. Only copies from peers are
+deferred, and only the kinds that `validator/special.py` lets wait. Any other change ends the deferral, and so
+do a full transaction, a client's post that repeats a deferred copy, and a clean stop.
 """
 
 import math
