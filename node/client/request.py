@@ -43,6 +43,9 @@ HEALTH_HEADER = "dayfly-health"
 # These are OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH.
 _NAME_MISMATCHES = (62, 64)
 
+# OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED.
+_EXPIRED = 10
+
 
 def node_url(text: str) -> str:
     """Complete an address: `localhost` is `http://localhost:8080`, and `8081` is a local port."""
@@ -257,6 +260,11 @@ def connect(address: NodeAddress, connection: http.client.HTTPConnection) -> soc
         fix = "name a file with trusted certificates in --ca"
         if error.verify_code in _NAME_MISMATCHES:
             fix = "use an address that it names, or renew it on that machine: dayfly init --certificate"
+        elif error.verify_code == _EXPIRED:
+            fix = (
+                "renew it on that machine (dayfly init --certificate, unless it is your own), "
+                "run dayfly reload there, and trust the new one in --ca"
+            )
         raise CertificateRefused(f"{why}; {fix}") from None
     except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
         why = "it closed the connection during the TLS handshake"

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address, ip_network
+from secrets import token_hex
 from typing import Final
 
 from cryptography import x509
@@ -26,6 +27,12 @@ def can_hold(host: str) -> bool:
     return any(True for _ in _general_names([host]))
 
 
+def held_hosts(hosts: Sequence[str]) -> list[str]:
+    """Return those of `hosts` that `self_signed` puts into a certificate."""
+    parents = _parents(hosts)
+    return [host for host in hosts if can_hold(host) and ("." in host or host not in parents)]
+
+
 def new_private_key() -> bytes:
     """Return PEM. P-256, because browsers take no Ed25519."""
     return ec.generate_private_key(ec.SECP256R1()).private_bytes(
@@ -39,16 +46,16 @@ def self_signed(private_key: bytes, hosts: Sequence[str], wall_ms: int) -> bytes
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ValueError("it is not an EC key")
     # A permitted name permits all names below it: `dev` would cover every site under .dev. So those are
-    # excluded, unless one of them is the node's own. A name without a dot is then left out instead.
-    parents = {host for host in (*hosts, "localhost") if any(other.endswith(f".{host}") for other in hosts)}
-    hosts = [host for host in hosts if "." in host or host not in parents]
-    names = list(dict.fromkeys(_general_names([*hosts, "localhost", "127.0.0.1", "::1"])))
+    # excluded, unless one of them is the node's own. `held_hosts` then leaves a name without a dot out.
+    parents = _parents(hosts)
+    names = list(dict.fromkeys(_general_names([*held_hosts(hosts), "localhost", "127.0.0.1", "::1"])))
     below = [
         x509.DNSName(f".{n.value}") for n in names if isinstance(n, x509.DNSName) and n.value not in parents
     ]
     key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
-    # Trust stores look a certificate up by its subject, so two hosts of one name must differ in it.
-    label = f"{_LABEL} {str(names[0].value)[:40]} ({key_id.digest[:4].hex()})"
+    # OpenSSL tries only the first trusted certificate with a given subject. So a renewal needs a subject of
+    # its own, or no client could trust it beside the old one. So do two hosts of one name.
+    label = f"{_LABEL} {str(names[0].value)[:40]} ({token_hex(4)})"
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, label)])
     own = [x509.IPAddress(ip_network(n.value)) if isinstance(n, x509.IPAddress) else n for n in names]
     usage = x509.KeyUsage(
@@ -103,6 +110,11 @@ def valid_hosts(certificate: x509.Certificate) -> frozenset[str]:
         return frozenset()
     hosts = (*names.get_values_for_type(x509.DNSName), *names.get_values_for_type(x509.IPAddress))
     return frozenset(str(host).lower() for host in hosts)
+
+
+def _parents(hosts: Sequence[str]) -> set[str]:
+    """Return the names that have one of `hosts` as a subdomain."""
+    return {host for host in (*hosts, "localhost") if any(other.endswith(f".{host}") for other in hosts)}
 
 
 def _general_names(hosts: Iterable[str]) -> Iterable[x509.GeneralName]:

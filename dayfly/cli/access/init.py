@@ -94,7 +94,8 @@ def _renew() -> None:
         end("this machine is not set up; type: dayfly init", EXIT_REFUSED)
     renewed = renew_certificate(file)
     click.echo("\n".join([plain(f"Renewed: {renewed}"), *_fingerprint(renewed)]))
-    click.echo("Restart the node, and give the new file to phones, browsers, curl and --ca.")
+    click.echo("First let phones, browsers, curl and --ca trust the new file beside the old one.")
+    click.echo("Then make the node serve it: dayfly reload")
     click.echo("Logins go on working, but a new address needs a new `dayfly login`.")
 
 

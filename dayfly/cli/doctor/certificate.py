@@ -13,7 +13,8 @@ from node.settings.self_signed import is_ours, valid_hosts
 def certificate_findings(der: bytes, addresses: Sequence[str], wall_ms: int) -> Iterator[Finding]:
     """Yield the findings on the node's HTTPS certificate.
 
-    `addresses` are those at which clients reach the node. Only a set-up's certificate must name them.
+    `addresses` are the addresses and names at which clients reach the node.
+    Only a set-up's certificate must name them.
     """
     try:
         certificate = x509.load_der_x509_certificate(der)
@@ -23,7 +24,7 @@ def certificate_findings(der: bytes, addresses: Sequence[str], wall_ms: int) -> 
         yield Finding("https", "warning", "the certificate could not be checked", "try the node with curl")
         return
     renew = "run `dayfly init --certificate` on the node's machine" if ours else "renew it where you got it"
-    fix = f"{renew}, then restart the node"
+    fix = f"{renew}, then `dayfly reload`"
     start = certificate.not_valid_before_utc
     end = certificate.not_valid_after_utc
     now = datetime.fromtimestamp(wall_ms / 1000, UTC)

@@ -2,6 +2,7 @@
 
 import json
 import secrets
+import socket
 import sys
 from collections.abc import Collection
 from contextlib import suppress
@@ -26,9 +27,12 @@ from dayfly.cli.peer_words import Peers
 from dayfly.cli.table import wrapped
 from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.request import NODE_DEFAULT
+from node.names.host_names import host_names
 from node.process.logs import logging_to_stderr
 from node.settings.config import Config
 from node.settings.key_files import KeyFileError
+from node.settings.self_signed import held_hosts
+from node.settings.setup import shared_hosts
 from node.settings.signing_keys import read_signature
 from node.system import guards_local_network
 from node.version import VERSION
@@ -110,7 +114,7 @@ async def _gather_facts(config: Config, given: Collection[str], client: Client, 
         free=[_listen(*port) for port in (config.http, config.peer) if port[1]] if nobody else [],
     )
     if responses.node is not None and responses.node.access.https:
-        facts = await trio.to_thread.run_sync(_with_certificate, facts, responses.node)
+        facts = await trio.to_thread.run_sync(_with_certificate, facts, responses.node, config)
     # Behind a slow link, a connect takes a round trip, and one more if a packet is lost.
     slowest_s = max((peer.rtt_ms or 0 for peer in responses.peers), default=0) / 1000
     join_timeout_s = PROBE_TIMEOUT_S + 2 * slowest_s
@@ -157,10 +161,10 @@ def _ask(client: Client, url: str) -> Responses:
     return Responses(f"the program at {url} is not a dayfly node ({why})")
 
 
-def _with_certificate(facts: Facts, node: NodeState) -> Facts:
-    """Add the certificate that the node serves, and the addresses that it should name.
+def _with_certificate(facts: Facts, node: NodeState, config: Config) -> Facts:
+    """Add the certificate that the node serves, and the addresses and host names that it should have.
 
-    The certificate comes from the port, because the node serves a renewed file only after a restart.
+    The certificate comes from the port, because the node serves a renewed file only after a reload.
     """
     target = urlsplit(facts.url)
     listener = urlsplit(node.http[0])
@@ -171,13 +175,15 @@ def _with_certificate(facts: Facts, node: NodeState) -> Facts:
     with suppress(NodeUnreachable):
         connection, der = any_certificate(f"https://{format_address(host, port)}", HTTP_TIMEOUT_S)
         connection.close()
-    addresses: list[str] = []
+    addresses = [host.removesuffix(".")]
     with suppress(ValueError):  # `host` is a name, not an IP address
-        addresses.append(str(ip_address(host)))
+        addresses = [str(ip_address(host))]
     is_here = host == "localhost" or is_loopback(host) or host in own
     if is_here and listener.hostname in WILDCARDS and listener.port == port:
         addresses += [each for each in own if ":" not in each or listener.hostname == "::"]
-    return replace(facts, certificate=der, addresses=list(dict.fromkeys(addresses)))
+        addresses += host_names(socket.gethostname())
+        addresses += shared_hosts(config) if config.http[1] == port else []
+    return replace(facts, certificate=der, addresses=held_hosts(list(dict.fromkeys(addresses))))
 
 
 def _status(client: Client, path: str) -> int:

@@ -7,7 +7,7 @@ import shutil
 import signal
 import ssl
 import subprocess
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import pytest
@@ -86,7 +86,7 @@ def test_a_certificate_vouches_for_no_name_below_the_hosts(hosts, own):
 def test_doctor_judges_the_certificate_that_is_served(age_days, address, level, said):
     write_certificate(key := new_private_key(), age_days=age_days)
     with https_node(host=address) as node:
-        write_certificate(key, [address])  # without a restart, this renewal helps no client
+        write_certificate(key, [address])  # without a reload, this renewal helps no client
         command = [*COMMAND, "doctor", "--node", f"https://{address}:{node.port}"]
         environment = ENVIRONMENT | {"XDG_STATE_HOME": os.environ["XDG_STATE_HOME"]}
         done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
@@ -149,6 +149,38 @@ def test_a_certificate_for_another_address_needs_a_renewal():
         client = Client(f"https://127.0.0.3:{node.port}", ca=Path("https.crt"))
         with pytest.raises(NodeUnreachable, match="dayfly init --certificate"):
             client.post("hello")
+
+
+def test_an_expired_certificate_needs_a_renewal():
+    write_certificate(new_private_key(), age_days=900)
+    with https_node() as node, pytest.raises(NodeUnreachable, match=r"expired.*init --certificate.*reload"):
+        Client(f"https://127.0.0.1:{node.port}", ca=Path("https.crt")).post("hello")
+
+
+def test_a_client_can_trust_a_certificate_and_its_renewal_in_either_order():
+    write_certificate(key := new_private_key())
+    served, renewed = Path("https.crt").read_bytes(), self_signed(key, [], system_wall_ms())
+    with https_node("--write-token", "right") as node:
+        for number, both in enumerate((served + renewed, renewed + served)):
+            (trusted := Path(f"{number}.crt")).write_bytes(both)
+            assert Client(f"https://127.0.0.1:{node.port}", token="right", ca=trusted).post("hello")
+
+
+@pytest.mark.heavy
+def test_doctor_notices_a_host_name_that_the_certificate_lacks(monkeypatch):
+    def found():
+        lines = run("doctor", "--json", "--no-multicast", "--node", f"https://127.0.0.1:{node.port}").stdout
+        (finding,) = [line for line in map(json.loads, lines.splitlines()) if line["check"] == "https"]
+        return finding["found"]
+
+    monkeypatch.setattr("socket.gethostname", lambda: "dev.home.dev")  # No certificate can name its `dev`.
+    monkeypatch.setattr("dayfly.cli.doctor.doctor.own_addresses", list)
+    monkeypatch.setattr("dayfly.cli.doctor.doctor.logging_to_stderr", lambda *_: nullcontext())
+    write_certificate(new_private_key(), ["dev.home.dev", "dev", "dev.local"])
+    with https_node(host="0.0.0.0") as node:  # noqa: S104 - Only such a node is reached by its name.
+        assert "is valid until" in found()
+        monkeypatch.setattr("socket.gethostname", lambda: "pi")
+        assert "does not name pi, pi.local" in found()
 
 
 def test_a_watch_tells_of_a_certificate_that_prolongs_an_outage():
