@@ -122,14 +122,15 @@ def _metrics(node: Node) -> list["Metric"]:
     # These are imported late, because most nodes are never scraped.
     from api.apps.files.metrics import file_metrics
     from api.apps.media.metrics import video_metrics
-    from api.apps.status.metrics import check_metrics, destination_metrics
+    from api.apps.status.metrics import check_metrics, destination_metrics, health_metrics
 
-    return [*file_metrics(node), *check_metrics(node), *destination_metrics(node), *video_metrics(node)]
+    sources = (file_metrics, check_metrics, health_metrics, destination_metrics, video_metrics)
+    return [family for source in sources for family in source(node)]
 
 
 def _add_access(app: QuartTrio, node: Node, access: Access) -> Blueprint:
     """Connect `access` with the node's tokens and sessions. Return the routes of the login."""
-    access.named = NamedTokens(node.tokens, node.wall_ms)
+    access.named = NamedTokens(node.tokens, node.wall_ms, node.token_check.note_use)
     node.tokens.on_revoked(lambda _: access.grant_watcher.check())
     own_secret = cache(partial(saved_secret, node.config.data_dir))
     sessions = Sessions(

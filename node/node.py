@@ -1,17 +1,20 @@
 """`Node` is the core with Dayfly's applications. No other module of `node` joins the two."""
 
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 
 from cluster.protocol.engine_io import Now
 from node.apps.alerts.application import AlertsApplication
+from node.apps.alerts.members.running_out import FilesCheck, TokenCheck, certificate_findings
 from node.apps.files.application import FilesApplication
-from node.apps.files.files import files_mode
+from node.apps.files.files import FILES_MAX, files_mode
 from node.apps.media.videos import Videos
 from node.apps.values.restored import RestoredValues
 from node.apps.values.topic_rows import Topics
 from node.apps.values.values import Values
 from node.core import Core, data_dir_of
 from node.process.clock import system_clock
+from node.settings.certificates import Expiry
 from node.settings.config import Config
 from storage import Store
 from storage.files import BlobStore
@@ -49,10 +52,27 @@ class Node(Core):
         self.plans = alerts.plans
         self.health = alerts.health
         self.forwarder = alerts.forwarder
+        self.token_check = TokenCheck(self.health, self.tokens, self.wall_ms)
+        self.health.checks += [
+            lambda: certificate_findings(self.health, _expiry_of(self.certificate), self.wall_ms()),
+            self.token_check,
+        ]
 
         files = self.add(FilesApplication(self, blob_store, self.series))
         self.files = files.files
         self.targets = files.targets
         self.uploads = files.uploads
+        if self.files.mode == "all":
+            check = FilesCheck(self.health, self.files.room, config.files_max, FILES_MAX, self.now)
+            self.health.checks.append(check)
 
         self.videos = self.add(Videos(self, self.uploads))
+
+
+@lru_cache(maxsize=8)
+def _expiry_of(der: bytes) -> Expiry | None:
+    if not der:
+        return None
+    from node.settings.self_signed import read_expiry  # Most nodes without HTTPS do not need `cryptography`.
+
+    return read_expiry(der)

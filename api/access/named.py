@@ -18,9 +18,14 @@ def not_ready() -> Problem:
 
 
 class NamedTokens:
-    """Each lookup asks the table, so the cache never outlives a revocation."""
+    """Each lookup asks the table, so the cache never outlives a revocation.
 
-    def __init__(self, table: Tokens, wall_ms: Callable[[], int]) -> None:
+    Args:
+        on_use: gets the entry of each token that a client shows, and again and again while its request runs.
+    """
+
+    def __init__(self, table: Tokens, wall_ms: Callable[[], int], on_use: Callable[[Entry], None]) -> None:
+        self._on_use = on_use
         self.table = table
         self._wall_ms = wall_ms
         self._grants: dict[bytes, tuple[tuple[Entry, ...], Grant, Grant]] = {}
@@ -38,6 +43,7 @@ class NamedTokens:
         """Return the entry's rights joined with `public`, or why it has none."""
         if entry.revoked:
             return f"the token {entry.name!r} was revoked"
+        self._on_use(entry)
         if entry.expires_ms is not None and entry.is_expired(self._wall_ms()):
             return f"the token {entry.name!r} has expired"
         return self._grant(entry.key, (entry,), public)
@@ -73,6 +79,7 @@ class NamedTokens:
             now = self.table.get(entry.key)
             if now is None or not now.is_valid(now_ms) or _rights(now) != _rights(entry):
                 return False
+            self._on_use(now)
         return base.is_valid is None or base.is_valid()
 
 

@@ -110,6 +110,7 @@ class Control:
     def _load_tokens(self, path: Path) -> int:
         """Return how many there are."""
         self._node.tokens.set_local(entries := read_tokens_file(path))
+        self._node.token_check.note_file(entries, round(path.stat().st_mtime * 1000))
         for entry in entries:
             if warning := comma_warning(entry):
                 _log.warning(f"--tokens-file: {warning}", name=entry.name)

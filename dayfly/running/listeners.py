@@ -32,11 +32,9 @@ from dayfly.running.certificate import ServedCertificate
 from dayfly.running.control import Control
 from eventbus.log import Logger
 from node.data.saved_unencrypted import keep_unencrypted, read_unencrypted
-from node.inputs.duration import DAY_S
 from node.names.host_names import host_names
 from node.node import Node
 from node.schema.node import UpstreamStatistics
-from node.settings.certificates import CERTIFICATE_FILE, EXPIRY_WARNING_DAYS
 from node.settings.config import Config
 from node.settings.exposure import is_local_only
 
@@ -100,8 +98,6 @@ async def start_listeners(
     with _binding_http(bind):
         node.serving(await nursery.start(run_http))
     control.register()
-    if config.http_cert is not None and config.http_cert.name == CERTIFICATE_FILE:
-        nursery.start_soon(_watch_expiry, node, config.http_cert.read_bytes(), stopping)
     statistics.upstream = _start_upstream(nursery, node, access, http_stopped, control)
     if config.redis is not None:
         state = ServerState(limits, statistics, access, also_plain=config.http_plain, kept=kept)
@@ -204,17 +200,6 @@ def _note_unencrypted(nursery: trio.Nursery, config: Config, access: Access, sto
     if config.data_dir is not None:
         noted.keys |= read_unencrypted(config.data_dir)
         nursery.start_soon(keep, config.data_dir)
-
-
-async def _watch_expiry(node: Node, certificate: bytes, stopping: trio.Event) -> None:
-    from node.settings.self_signed import days_left  # most nodes do not need it
-
-    while not stopping.is_set() and (days := days_left(certificate, node.wall_ms())) is not None:
-        if days < EXPIRY_WARNING_DAYS:
-            state = "has expired" if days < 0 else f"expires in {days} days"
-            _log.warning(f"the certificate {state}; renew it with `dayfly init --certificate`")
-        with trio.move_on_after(DAY_S):
-            await stopping.wait()
 
 
 def _use_secrets(access: Access, config: Config) -> None:

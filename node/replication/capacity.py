@@ -1,6 +1,21 @@
 """When a node's store counts as full. The status, `dayfly doctor` and forwarding all ask here."""
 
+from typing import Final, Literal
+
 from validator import RAW_BYTES_MAX
+
+# From this share of a limit on, a store is nearly full.
+NEARLY_FULL: Final = 0.9
+
+FULL_FIX: Final = "post less or with a shorter ttl, or restart that node with a higher limit"
+
+# What can keep a file out: `--files-max`, the disk's reserve, or the number of files.
+FileLimit = Literal["quota", "disk", "count"]
+
+
+def share_used(records: int, records_max: int, size: int, size_max: int) -> float:
+    """Return how much of the nearer limit is used, from 0 to 1."""
+    return max(records / records_max, size / size_max)
 
 
 def is_store_full(records: int, records_max: int, size: int, size_max: int) -> bool:

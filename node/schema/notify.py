@@ -121,10 +121,13 @@ class WarningsView(msgspec.Struct, frozen=True):
     """The body of `/v1/warnings`. `notify` is about destinations, and `registry` about a full registry.
     `damage` is set while the node lacks entries that its saved registry has lost. `failed_parts` counts
     the internal errors of this node since its start, by part. `unsent` is there only while the node reports
-    that posts may have expired before another node had them."""
+    that posts may have expired before another node had them. `tokens` is there only while the node names
+    tokens that are in use and expire, and `files` only while it lacks room for files."""
 
     notify: list[WarningView]
     registry: list[WarningView] = []
     damage: WarningView | None = None
     failed_parts: dict[str, int] = {}
     unsent: WarningView | msgspec.UnsetType = msgspec.UNSET
+    tokens: list[WarningView] | msgspec.UnsetType = msgspec.UNSET
+    files: list[WarningView] | msgspec.UnsetType = msgspec.UNSET

@@ -3,6 +3,7 @@
 import os
 import ssl
 from pathlib import Path
+from typing import NamedTuple
 
 from node.inputs.text import sniff
 
@@ -13,6 +14,14 @@ PEM_BYTES_MAX = 4 * 1024 * 1024
 CERTIFICATE_FILE = "https.crt"
 
 EXPIRY_WARNING_DAYS = 60
+
+
+class Expiry(NamedTuple):
+    """From when to warn of a certificate's end, that end, and how to renew it. Times are in Unix ms."""
+
+    warn_ms: int
+    end_ms: int
+    fix: str
 
 
 def trusting(path: Path | str | None) -> ssl.SSLContext:

@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from node.names.host_names import DNS_NAME
+from node.settings.certificates import EXPIRY_WARNING_DAYS, Expiry
 
 # Apple's systems refuse more than 825 days, counting both ends, even if the user trusts the certificate.
 VALIDITY: Final = timedelta(days=824)
@@ -87,14 +88,24 @@ def self_signed(private_key: bytes, hosts: Sequence[str], wall_ms: int) -> bytes
     )
 
 
-def days_left(certificate: bytes, wall_ms: int) -> int | None:
-    """Return None for a certificate that `self_signed` has not made. Negative once it has expired."""
+def expiry_of(certificate: x509.Certificate) -> Expiry:
+    """Return when a certificate ends and its warning begins. The node and `dayfly doctor` both ask here."""
+    start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    # A certificate of 90 days is always near its end, and its issuer renews it in time.
+    warn = end - min(timedelta(days=EXPIRY_WARNING_DAYS), (end - start) / 10)
+    renew = "renew it where you got it"
+    if is_ours(certificate):
+        renew = "on that machine, run dayfly init --certificate, let the clients trust the new one"
+    fix = f"{renew}, then run dayfly reload"
+    return Expiry(round(warn.timestamp() * 1000), round(end.timestamp() * 1000), fix)
+
+
+def read_expiry(der: bytes) -> Expiry | None:
+    """Return None for a certificate that OpenSSL serves, but `cryptography` finds malformed."""
     try:
-        found = x509.load_pem_x509_certificate(certificate)
-    except ValueError:
+        return expiry_of(x509.load_der_x509_certificate(der))
+    except (ValueError, x509.InvalidVersion):
         return None
-    left = found.not_valid_after_utc - datetime.fromtimestamp(wall_ms / 1000, UTC)
-    return left.days if is_ours(found) else None
 
 
 def is_ours(certificate: x509.Certificate) -> bool:

@@ -105,6 +105,12 @@ class BlobStore:
             return f"the disk is short of inodes: {disk.free_inodes:,} of {disk.inodes:,} are free"
         return ""
 
+    def could_fit(self, size: int) -> bool:
+        """Return whether a file of this size is within the quota, and within the size of the disk."""
+        disk = self._disk()
+        exceeds_disk = 0 < disk.bytes < size + _kept_bytes(disk)
+        return size <= min(self.bytes_max, FILE_BYTES_MAX) and not exceeds_disk
+
     def grant(self, reservation: Reservation, size: int, blobs: int = 1) -> None:
         """Resize a reservation for this many blobs. Raises NoSpace if that exceeds a limit."""
         more, what = size - reservation.size, f"a file of size {size} does not fit"

@@ -3,6 +3,7 @@
 from typing import Final
 
 import msgspec
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 from quart import Blueprint, Response
 
@@ -18,8 +19,10 @@ from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
 from api.publish import wait_for_registry
 from api.routes.catching_up import require_ready
 from api.routes.posting import body_bytes
+from node.apps.alerts.members.health import FILES, TOKEN, subject_of
 from node.apps.alerts.notify.rule import RULE, Rule
 from node.apps.alerts.status.registry import DAMAGE, registry_warnings
+from node.apps.alerts.status.troubles import shown_troubles, trouble_warning
 from node.node import Node
 from node.replication.unsent_posts import describe_loss, loss_fix
 from node.schema.notify import (
@@ -82,9 +85,16 @@ def make_blueprint(node: Node) -> Blueprint:
         if lost_ms := node.cluster.unsent.lost_ms:
             unsent = WarningView(f"this node {describe_loss(lost_ms)}", loss_fix(node.name))
             found = replace(found, unsent=unsent)
+        node.health.update(node.wall_ms())
+        found = replace(found, tokens=_warnings_of(node, TOKEN), files=_warnings_of(node, FILES))
         return json_response(found, _HEADERS)
 
     return routes
+
+
+def _warnings_of(node: Node, subject: str) -> list[WarningView] | UnsetType:
+    troubles = [each for each in shown_troubles(node.health.own) if subject_of(each.kind) == subject]
+    return [trouble_warning(node.name, each) for each in troubles] or UNSET
 
 
 def _add_changes(routes: Blueprint, node: Node) -> None:

@@ -14,7 +14,7 @@ from cluster.registry.machines import ABSENCE, NOTICE
 from cluster.registry.table import read_value
 from cluster.status import PeerView
 from node.apps.alerts.checks import state as check_state
-from node.apps.alerts.members.health import CLOCK, DISK, STORE, UNSENT
+from node.apps.alerts.members.health import CLOCK, DISK, STORE
 from node.apps.alerts.members.notices import Absence, series_name
 from node.apps.alerts.status.clocks import clock_warnings
 from node.apps.alerts.status.details import failure_text
@@ -22,9 +22,9 @@ from node.apps.alerts.status.links import backlog_warnings, link_warnings, membe
 from node.apps.alerts.status.registry import DAMAGE, registry_warnings
 from node.apps.alerts.status.rows import bad_first, check_row, machine_row
 from node.apps.alerts.status.summary import Condition, summarize
+from node.apps.alerts.status.troubles import shown_troubles, trouble_warning
 from node.node import Node
 from node.replication.capacity import is_store_full
-from node.replication.unsent_posts import loss_fix
 from node.schema.json_lines import encode_line
 from node.schema.notify import RuleView, WarningView
 from node.schema.status import CheckStatus, DestinationStatus, MachineStatus, Status
@@ -34,8 +34,6 @@ from validator.stored_time import is_from_the_future
 _KEEP_MS: Final = 60_000
 # How many answers are kept, each for the clients with the same rights.
 _ANSWERS_MAX: Final = 16
-
-_FULL_FIX: Final = "post less or with a shorter ttl, or restart that node with a higher limit"
 
 
 class _Facts(NamedTuple):
@@ -142,12 +140,13 @@ class Board:
         for_line: list[tuple[str, str]] = []
         found: list[WarningView] = []
         for node in health.troubled():
-            for trouble in node.troubles:
-                if not (node.is_own and refuses_posts and trouble.kind in (STORE, DISK, CLOCK)):
+            for trouble in shown_troubles(node.troubles):
+                is_refusal = node.is_own and refuses_posts and trouble.kind in (STORE, DISK, CLOCK)
+                if not (is_refusal or trouble.is_warning):
                     for_line.append((node.name, trouble.brief))
                 if node.is_own and trouble.kind in (DISK, CLOCK):
                     continue  # The refusal or the registry has a warning with the same reason.
-                found.append(WarningView(f"{node.name} {trouble.text}", _fix_for(trouble.kind, node.name)))
+                found.append(trouble_warning(node.name, trouble))
         return for_line, found
 
     def _machines(self, known: list[PeerView]) -> tuple[list[MachineStatus], bool]:
@@ -203,14 +202,6 @@ class Board:
         if absence is None or is_from_the_future(absence.since, wall_ms):
             return self._left_ms.get(peer.id)
         return absence.since
-
-
-def _fix_for(kind: str, name: str) -> str:
-    if kind == STORE:
-        return _FULL_FIX
-    if kind.startswith(UNSENT):
-        return loss_fix(name)
-    return f"run dayfly doctor on {name}"
 
 
 def _destination(rule: RuleView, grant: Grant) -> DestinationStatus:

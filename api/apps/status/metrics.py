@@ -7,6 +7,8 @@ from prometheus_client.core import Metric
 
 from api.routes.metric_families import metric
 from node.apps.alerts.checks.state import State
+from node.apps.alerts.members.health import CERTIFICATE, FILES, STORE, TOKEN, subject_of
+from node.apps.alerts.status.troubles import shown_troubles
 from node.node import Node
 
 
@@ -30,6 +32,17 @@ def check_metrics(node: Node) -> Iterator[Metric]:
     yield metric("dayfly_check_last_success_timestamp_seconds", help, succeeded_s, "check")
     yield metric("dayfly_check_last_run_seconds", "How long a check's last run took.", took_s, "check")
     yield metric("dayfly_planned_total", "Messages for later, by what this node did.", totals, "result")
+
+
+def health_metrics(node: Node) -> Iterator[Metric]:
+    running_out = dict.fromkeys((CERTIFICATE, TOKEN, STORE), 0)
+    run_out = dict.fromkeys((CERTIFICATE, TOKEN, STORE, FILES), 0)
+    for trouble in shown_troubles(node.health.own):
+        counts = running_out if trouble.is_warning else run_out
+        if (subject := subject_of(trouble.kind)) in counts:
+            counts[subject] += 1
+    yield metric("dayfly_running_out", "Warnings that something will run out.", running_out, "what")
+    yield metric("dayfly_run_out", "What has expired, or has no room left.", run_out, "what")
 
 
 def destination_metrics(node: Node) -> Iterator[Metric]:

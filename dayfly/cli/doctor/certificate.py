@@ -1,13 +1,12 @@
 """The findings on the certificate that a node shows to its clients."""
 
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 
 from cryptography import x509
 
 from dayfly.cli.doctor.finding import Finding
-from node.settings.certificates import EXPIRY_WARNING_DAYS
-from node.settings.self_signed import is_ours, valid_hosts
+from node.settings.self_signed import expiry_of, is_ours, valid_hosts
 
 
 def certificate_findings(der: bytes, addresses: Sequence[str], wall_ms: int) -> Iterator[Finding]:
@@ -34,8 +33,7 @@ def certificate_findings(der: bytes, addresses: Sequence[str], wall_ms: int) -> 
     elif now < start:
         found = f"the certificate is not valid before {start:%Y-%m-%d}"
         yield Finding("https", "bad", found, f"check the clock, or {fix}")
-    # A certificate of 90 days is always near its end, and its issuer renews it in time.
-    elif end - now < min(timedelta(days=EXPIRY_WARNING_DAYS), (end - start) / 10):
+    elif wall_ms >= expiry_of(certificate).warn_ms:
         yield Finding("https", "warning", f"the certificate expires on {end:%Y-%m-%d}", fix)
     elif not missing:
         yield Finding("https", "good", f"the certificate is valid until {end:%Y-%m-%d}")

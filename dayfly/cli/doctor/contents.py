@@ -5,13 +5,10 @@ from collections.abc import Iterator
 from dayfly.cli.doctor.finding import Finding
 from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.table import byte_size
-from node.replication.capacity import is_store_full
+from node.replication.capacity import NEARLY_FULL, is_store_full, share_used
 from node.schema.files import FilesView, TargetView
 from node.schema.media import MediaView
 from node.schema.node import UpstreamStatistics
-
-# A store counts as nearly full from this share of its capacity on.
-FULL_WARN = 0.9
 
 
 def content_findings(node: NodeState) -> Iterator[Finding]:
@@ -39,7 +36,7 @@ def _store(node: NodeState) -> Finding:
     fix = "start the node with a larger --records-max or --bytes-max, or wait until records expire"
     if is_store_full(records, records_max, size, size_max):
         return Finding("store", "bad", f"full: {found}; the node refuses new records", fix)
-    if max(records / records_max, size / size_max) >= FULL_WARN:
+    if share_used(records, records_max, size, size_max) >= NEARLY_FULL:
         return Finding("store", "warning", f"nearly full: {found}", fix)
     return Finding("store", "good", found)
 
@@ -84,10 +81,10 @@ def _files(files: FilesView) -> Iterator[Finding]:
     count = sum(states.values())
     used = f"{byte_size(files.bytes)} of {byte_size(files.bytes_max)}"
     found = f"{states.get('complete', 0)} of {count} files are here, {used}"
-    fix = "start the node with a larger --files-max, free space on its disk, or retract files"
+    fix = "start the node with a larger --files-max or --files on-demand, free disk space, or retract files"
     if left_out := states.get("no-room"):
         yield Finding("files", "warning", f"no room for {left_out} of {count} files; {used} are used", fix)
-    elif keeps_all and files.bytes >= FULL_WARN * files.bytes_max:  # an on-demand node makes room by evicting
+    elif keeps_all and files.bytes >= NEARLY_FULL * files.bytes_max:  # An on-demand node evicts.
         yield Finding("files", "warning", f"nearly full: {found}", fix)
     else:
         yield Finding("files", "good", found if keeps_all else f"{found}; others are fetched on demand")

@@ -113,11 +113,11 @@ class Alerts:
             failed_parts=env.bus.guard.failures,
         )
         self.health.checks += [
-            lambda: disk_finding(store.trouble, env.save_error()),
-            lambda: journal_finding(store, env.now().wall_ms),
-            lambda: clock_finding(env.clock_error()),
-            lambda: unsent_finding(env.unsent, env.now().wall_ms),
-            StoreCheck(store, env.now),
+            lambda: [disk_finding(store.trouble, env.save_error())],
+            lambda: [journal_finding(store, env.now().wall_ms)],
+            lambda: [clock_finding(env.clock_error())],
+            lambda: [unsent_finding(env.unsent, env.now().wall_ms)],
+            StoreCheck(self.health, store, env.now),
         ]
         context = NodeContext(
             node_id=env.node_id,

@@ -12,7 +12,7 @@ from eventbus.log import Logger
 from eventbus.timer import Timer
 from node.application import Application
 from node.apps.alerts.alerts import Alerts, Environment
-from node.apps.alerts.members.health import STORE
+from node.apps.alerts.members.health import STORE, NodeTrouble, has_own_fix
 from node.apps.alerts.notify.context import NodeContext
 from node.apps.alerts.notify.driver import send, url_error
 from node.apps.alerts.notify.jobs import Job
@@ -63,6 +63,7 @@ class AlertsApplication(Application):
             last_expired=() if durability is None else durability.report.take_last_expired(),
         )
         self.alerts = Alerts(environment, values, self._restore)
+        self._logged: tuple[NodeTrouble, ...] = ()
 
     def _restore(self) -> None:
         if self._spare_file is not None:
@@ -85,6 +86,10 @@ class AlertsApplication(Application):
             _log.warning("the store is full; raise its limit, or post with a shorter ttl", reason=text)
         elif was_full and not health.is_full:
             _log.info("the store has room for posts again")
+        for trouble in health.own:
+            if has_own_fix(trouble) and all(trouble.kind != each.kind for each in self._logged):
+                _log.warning(f"this node {trouble.text}")
+        self._logged = health.own
 
     def take_warnings(self, records: Sequence[Record]) -> dict[bytes, str]:
         waiting = self.alerts.checks.warnings

@@ -289,10 +289,11 @@ class Copies:
         others = (*map(availability.report, availability.peers), *self._swarm.far(availability))
         return any(other.state == COMPLETE and other.keeps for other in others)
 
-    async def retry(self) -> None:
-        """Retry the files that did not fit."""
+    async def retry(self) -> int | None:
+        """Retry the files that did not fit. Return the size of the smallest that still does not, if any."""
         too_large = math.inf  # no file of this size or more gets a reservation in this round
-        for content in [c for c in self.contents.values() if c.availability.state == NO_ROOM]:
+        left_out = [c for c in self.contents.values() if c.availability.state == NO_ROOM]
+        for content in left_out:
             if content.blob is None and content.manifest.size >= too_large:
                 continue
             if self._keep_all or content.blob is not None or self._swarm.must_carry(content.availability):
@@ -301,6 +302,8 @@ class Copies:
                     too_large = content.manifest.size
                 await self._finish(content)
                 await trio.lowlevel.checkpoint()
+        sizes = (c.manifest.size for c in left_out if c.ids and c.availability.state == NO_ROOM)
+        return min(sizes, default=None)
 
     # --- for the data connections -----------------------------------------------------------------------
 

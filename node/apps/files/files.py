@@ -24,6 +24,7 @@ from node.admission import is_reserved
 from node.admission.file_conflicts import as_version
 from node.apps.files.copies import Content, Copies
 from node.apps.files.replica_map import ReplicaMap
+from node.apps.files.room import Room
 from node.apps.reading import if_readable
 from node.schema.file_error import FileError
 from node.schema.files import CopyView, FilesView
@@ -109,6 +110,7 @@ class Files:
         self.copies = Copies(
             blob_store, self.swarm, self._recount, keep_all=self.mode == "all", is_named=self._is_saved
         )
+        self.room = Room(blob_store)
         self._ttl_ms = config.ttl_ms
         self._store = store
         self._cluster = cluster
@@ -407,6 +409,10 @@ class Files:
     async def _retry(self) -> None:
         while True:
             await trio.sleep(SPACE_RETRY_S)
-            await self.copies.retry()
+            size = await self.copies.retry()
             if self._left_out and len(self._followed) < FILES_MAX:
                 await self._scan()
+            if self._left_out and len(self._followed) >= FILES_MAX:
+                self.room.lacking = "count"
+            else:
+                self.room.lacking = None if size is None else self.room.limit_for(size)

@@ -160,6 +160,11 @@ class Upload:
 
     def expect(self, length: int) -> None:
         """Reserve disk space for a file of `length` bytes. Raises FileError."""
+        with self._uploads.files.room.noting_refusal(length):
+            self.reserve(length)
+
+    def reserve(self, length: int) -> None:
+        """Like `expect`, for a caller that may accept the upload even if it does not fit."""
         self._reserve(length)
         self.length = length
 
@@ -181,9 +186,10 @@ class Upload:
             raise FileError(
                 "too-large", f"the upload has more than the {self.length} bytes that you announced"
             )
-        if size > self.reservation.size:
-            self._reserve(size)
-        with disk_errors():
+        # An upload of unknown length that has taken half the quota may be one that can never fit.
+        with self._uploads.files.room.noting_refusal(self.length or 2 * size), disk_errors():
+            if size > self.reservation.size:
+                self._reserve(size)
             await self._copies.on_disk(self._spool.append, data)
         self._copies.blob_store.count(self.reservation, self.reservation.size, size)
         if self.posted.charset and self._is_utf8 is None and not data.isascii():
@@ -312,9 +318,10 @@ class Uploads:
             upload = undo.enter_context(Upload(self, posted, spool))
             try:
                 if length is not None:
-                    upload.expect(length)
+                    upload.reserve(length)
             except FileError as error:
                 if held is None or length is None or held.find(length, posted.sha256) is None:
+                    self.files.room.note_refusal(self.files.room.limit_for(length or 0))
                     raise
                 return _Repetition(self, posted, length, held, error)
             with disk_errors():
@@ -339,7 +346,7 @@ class Uploads:
     def check_space(self, length: int) -> None:
         """Raise FileError if this node cannot store `length` more bytes of files."""
         self.files.check_on()
-        with disk_errors():
+        with self.files.room.noting_refusal(length), disk_errors():
             self.files.copies.grant(reservation := Reservation(), length)
         self.files.copies.blob_store.release(reservation)
 
@@ -442,6 +449,7 @@ class Uploads:
 
     def _check_count(self) -> None:
         if not self.files.make_space():
+            self.files.room.note_refusal("count")
             raise FileError("no-room", TOO_MANY_FILES)
 
 

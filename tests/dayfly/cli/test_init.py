@@ -163,8 +163,8 @@ def test_the_certificate_suits_phones_and_is_renewed_for_new_names(home, monkeyp
     assert timedelta(days=800) < first.not_valid_after_utc - first.not_valid_before_utc < timedelta(days=825)
     usages = first.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     assert list(usages) == [ExtendedKeyUsageOID.SERVER_AUTH]
-    later = int(first.not_valid_after_utc.timestamp() + 1) * 1000
-    assert self_signed.days_left(Path(settings()["http_cert"]).read_bytes(), later) < 0
+    expiry = self_signed.expiry_of(first)
+    assert (expiry.end_ms - expiry.warn_ms, "init --certificate" in expiry.fix) == (60 * 86_400_000, True)
     monkeypatch.setattr(setup, "own_hosts", lambda config: ["192.0.2.7"])
     assert run("init", "--certificate")[0] == 0
     second, names = read()

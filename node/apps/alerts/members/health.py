@@ -7,14 +7,19 @@ room in the store.
 Invariants:
 
 1. An entry names the node that wrote it, and counts only while that node is reached.
-2. A trouble keeps its first text and time while it lasts, so it stays the same trouble for every reader.
+2. A trouble keeps its first time while it lasts, so it stays the same trouble for every reader. Unless it is
+   a warning, it also keeps its first text until the node stops.
 3. A kind means nothing to a reader: the entry has all the words. So a later release can add kinds.
+4. A *warning* tells that something will run out. Destinations hear it like any trouble, but the status stays
+   fine. When the thing has run out, the warning stays and a trouble joins it, so that it rings again without
+   an all-clear in between. Releases up to 0.10.0 take a warning for an ordinary trouble.
+5. A member's entry is saved, and its next node resumes from it (`Health.held`), so a restart sends nothing.
 
 Release 0.4.0 passes these entries on without reading them. It reads and writes `disk/ID`, which means a
 failing disk and nothing else. So that entry is written and read here too.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -33,16 +38,24 @@ CLOCK: Final = "clock"
 # Each loss of unsent posts is a kind of its own, which begins like this. A destination that has not yet heard
 # the end of one would otherwise miss the next.
 UNSENT: Final = "posts-"
+CERTIFICATE: Final = "certificate"
+FILES: Final = "files"
+# Each token is a kind of its own: `token-NAME-HEX`.
+TOKEN: Final = "token"  # noqa: S105
+# The kind of a warning is this, and the kind of the trouble that it warns of.
+WARNING: Final = "warning-"
 
 CANNOT_WRITE: Final = "cannot write to disk"
 
 # If one of these parts has missed an event, an alarm may not ring.
 _PARTS_FOR_ALARMS: Final = ("core", "gossip", "alerts")
 
-_TEXT_CHARS_MAX: Final = 240
+_TEXT_CHARS_MAX: Final = 320
 # The entry of a node that is neither a member nor reached is deleted at this age. If the node still runs, it
 # writes the entry again.
 _ORPHAN_MS: Final = 3_600_000
+# If two nodes report one kind at once, one can withdraw for so long, because nothing has been sent yet.
+_TIE_MS: Final = 8_000
 
 
 class HealthFinding(NamedTuple):
@@ -52,12 +65,24 @@ class HealthFinding(NamedTuple):
         text: follows the node's name, as in "refuses posts: its store is full".
         stops_alarms: the node can no longer be relied on to take a failure or to raise an alarm.
         brief: follows the name in the status line, which every client sees.
+        is_warning: nothing has gone wrong yet.
     """
 
     kind: str
     text: str
     stops_alarms: bool
     brief: str = "needs attention"
+    is_warning: bool = False
+
+
+def warning_finding(kind: str, text: str) -> HealthFinding:
+    """Return the warning of a trouble of this kind. `text` ends with "; " and the way out."""
+    return HealthFinding(WARNING + kind, text, False, is_warning=True)
+
+
+def subject_of(kind: str) -> str:
+    """Return what a trouble or a warning is about, such as `STORE` or `TOKEN`."""
+    return kind.removeprefix(WARNING).partition("-")[0]
 
 
 def failure_finding(part: str) -> HealthFinding:
@@ -65,7 +90,7 @@ def failure_finding(part: str) -> HealthFinding:
     return HealthFinding(part, text, part in _PARTS_FOR_ALARMS, text)
 
 
-class NodeTrouble(Struct, frozen=True):
+class NodeTrouble(Struct, frozen=True, omit_defaults=True):
     """A `HealthFinding`, and `since` when the node has had it, in Unix milliseconds by its own clock."""
 
     kind: str
@@ -73,6 +98,12 @@ class NodeTrouble(Struct, frozen=True):
     since: int
     stops_alarms: bool
     brief: str
+    is_warning: bool = False
+
+
+def has_own_fix(trouble: NodeTrouble) -> bool:
+    """Return whether the text ends with "; " and the way out."""
+    return trouble.is_warning or subject_of(trouble.kind) in (CERTIFICATE, TOKEN, FILES)
 
 
 class TroubledNode(NamedTuple):
@@ -106,7 +137,7 @@ class Health:
         failed_parts: a live view of the parts that have raised an exception. Each is a kind of trouble.
 
     Attributes:
-        checks: one function for each kind of trouble. They run often, so they must be cheap.
+        checks: each returns its findings, or None in place of one. They run often, so they must be cheap.
         own: this node's troubles, as of the last `update`.
     """
 
@@ -120,7 +151,7 @@ class Health:
         reached: Callable[[], Collection[str]],
         failed_parts: Collection[str] = (),
     ) -> None:
-        self.checks: list[Callable[[], HealthFinding | None]] = []
+        self.checks: list[Callable[[], Iterable[HealthFinding | None]]] = []
         self.own: tuple[NodeTrouble, ...] = ()
         self._node_id = node_id
         self._name = name
@@ -129,6 +160,8 @@ class Health:
         self._machines = machines
         self._reached = reached
         self._failed_parts = failed_parts
+        saved = read_value(table.of_kind(HEALTH).get(self._own_id), _HealthValue)
+        self._held = {each.kind: each for each in saved.troubles} if saved and saved.format == 1 else {}
 
     # --- reading ----------------------------------------------------------------------------------------
 
@@ -136,6 +169,31 @@ class Health:
     def is_full(self) -> bool:
         """Whether this node's store is full, or hovers at its limit."""
         return any(trouble.kind == STORE for trouble in self.own)
+
+    def held(self, kind: str) -> NodeTrouble | None:
+        """Return this node's trouble of this kind. Until the first `update`, it is that of the last run."""
+        return self._held.get(kind)
+
+    def holds_any(self, subject: str) -> bool:
+        """Return whether `held` has a trouble or a warning about this subject."""
+        return any(subject_of(kind) == subject for kind in self._held)
+
+    def left_to_others(self, wall_ms: int) -> set[str]:
+        """Return the kinds that another node has reported first. This is for causes that all nodes can see.
+
+        An absent member counts too, or each of its restarts would make the next node repeat its messages.
+        """
+        kinds: set[str] = set()
+        members = self._table.of_kind(MEMBER)
+        for id, entry in self._table.of_kind(HEALTH).items():
+            value = read_value(entry, _HealthValue)
+            if value is None or id == self._own_id or not (id in members or value.node in self._reached()):
+                continue
+            for trouble in value.troubles:
+                own = self.held(trouble.kind)
+                if own is None or (id < self._own_id and own.since <= wall_ms < own.since + _TIE_MS):
+                    kinds.add(trouble.kind)
+        return kinds
 
     def troubled(self) -> list[TroubledNode]:
         """Return the nodes with troubles, among this one and those that it reaches, by name."""
@@ -183,9 +241,10 @@ class Health:
 
     def update(self, wall_ms: int) -> None:
         """Run the checks, and write to the registry what has changed."""
-        findings = [check() for check in self.checks]
+        findings = [each for check in self.checks for each in check()]
         findings += map(failure_finding, self._failed_parts)
         self.own = tuple(self._trouble_of(each, wall_ms) for each in findings if each is not None)
+        self._held = {each.kind: each for each in self.own}
         health = _HealthValue(self._node_id, self._name, self.own) if self.own else None
         entries = self._entries_to_set(f"{HEALTH}/{self._own_id}", health, wall_ms)
         if self._machines.own_id:
@@ -196,12 +255,13 @@ class Health:
             self._write(entries)
 
     def _trouble_of(self, found: HealthFinding, wall_ms: int) -> NodeTrouble:
-        for trouble in self.own:
-            if trouble.kind == found.kind:
-                return replace(trouble, stops_alarms=found.stops_alarms)
+        held = self.held(found.kind)
+        if held is not None and held in self.own and not held.is_warning:
+            return replace(held, stops_alarms=found.stops_alarms)
         # An error's text may have a path that is not valid Unicode.
         text = found.text[:_TEXT_CHARS_MAX].encode(errors="replace").decode()
-        return NodeTrouble(found.kind, text, wall_ms, found.stops_alarms, found.brief)
+        since = wall_ms if held is None else held.since
+        return NodeTrouble(found.kind, text, since, found.stops_alarms, found.brief, found.is_warning)
 
     def _entries_to_set(self, key: str, value: Struct | None, wall_ms: int) -> list[RegistryEntry]:
         """Return what to write so that the key has this value, or none."""

@@ -1,7 +1,7 @@
 """The checks for `Health`: a full store, a bad disk, a wrong clock and lost posts. No I/O and no clock."""
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from math import inf
 from typing import Final
@@ -9,9 +9,19 @@ from typing import Final
 from cluster.engine.unsent import Unsent
 from cluster.protocol.engine_io import Now
 from node.apps.alerts.members.alarm_parts import LATE, MACHINES
-from node.apps.alerts.members.health import CANNOT_WRITE, CLOCK, DISK, STORE, UNSENT, HealthFinding
+from node.apps.alerts.members.health import (
+    CANNOT_WRITE,
+    CLOCK,
+    DISK,
+    STORE,
+    UNSENT,
+    WARNING,
+    Health,
+    HealthFinding,
+    warning_finding,
+)
 from node.apps.alerts.plans.plan import TEXT_BYTES_MAX
-from node.replication.capacity import is_store_full
+from node.replication.capacity import FULL_FIX, NEARLY_FULL, is_store_full, share_used
 from node.replication.unsent_posts import describe_loss
 from storage import Store, StoreReader, StoreUnreadable, has_room_for_alarm, journal_of
 from validator import Record
@@ -21,6 +31,10 @@ from validator.series import NOTIFY_PREFIX
 # limits, or has not been full for `CALM_S`.
 RELIEF_SHARE: Final = 0.9
 CALM_S: Final = 1_800.0
+
+# A store that has been nearly full for `NEARLY_FULL_S` is a warning, until it is below `ROOMY_SHARE`.
+NEARLY_FULL_S: Final = 600.0
+ROOMY_SHARE: Final = 0.85
 
 # What fills a store is estimated from at most so many records, and named if it has at least this share.
 _SAMPLE_RECORDS: Final = 1_000
@@ -71,41 +85,54 @@ def clock_finding(error: str) -> HealthFinding | None:
 
 
 class StoreCheck:
-    """Finds a full store, with hysteresis."""
+    """Finds a full store and a nearly full one, each with hysteresis."""
 
-    def __init__(self, store: Store, clock: Callable[[], Now]) -> None:
+    def __init__(self, health: Health, store: Store, clock: Callable[[], Now]) -> None:
+        self._health = health
         self._store = store
         self._clock = clock
         self._full_s = -inf  # when the store was last seen full
         self._text = ""  # empty while there is no trouble
+        self._nearly_full_s = inf  # since when the store has been nearly full
+        self._warning = ""  # empty while there is no warning
 
-    def __call__(self) -> HealthFinding | None:
-        held = self._store.statistics()
-        is_full = is_store_full(held.records, held.records_max, held.bytes, held.bytes_max)
+    def __call__(self) -> Iterator[HealthFinding]:
+        held, now = self._store.statistics(), self._clock()
+        amounts = held.records, held.records_max, held.bytes, held.bytes_max
+        is_full, used = is_store_full(*amounts), share_used(*amounts)
         if is_full:
-            now = self._clock()
             self._full_s = now.s
-            self._text = self._text or _describe(self._store, now.wall_ms)
-        elif self._text:
-            used = max(held.records / held.records_max, held.bytes / held.bytes_max)
-            if used < RELIEF_SHARE or self._clock().s >= self._full_s + CALM_S:
-                self._text = ""
-        if not self._text:
-            return None
-        return HealthFinding(STORE, self._text, is_full and not self._has_room_for_alarms(), "full")
+            self._text = self._text or f"refuses posts: its store is full {_describe(self._store, now)}"
+        elif used < RELIEF_SHARE or now.s >= self._full_s + CALM_S:
+            self._text = ""
+        if self._text:
+            yield HealthFinding(STORE, self._text, is_full and not self._has_room_for_alarms(), "full")
+        if self._warns(used, now):
+            self._warning = self._warning or _describe(self._store, now)
+            nearly = f"will refuse posts if its store grows further: it is nearly full {self._warning}"
+            yield warning_finding(STORE, f"{nearly}; {FULL_FIX}")
+        else:
+            self._warning = ""
+
+    def _warns(self, used: float, now: Now) -> bool:
+        self._nearly_full_s = min(self._nearly_full_s, now.s) if used >= NEARLY_FULL else inf
+        if self._health.held(WARNING + STORE):
+            return used >= ROOMY_SHARE
+        # After "is full", a warning would be no news.
+        return not self._text and now.s >= self._nearly_full_s + NEARLY_FULL_S
 
     def _has_room_for_alarms(self) -> bool:
         """Return whether a dead machine and a late check can ring although the store is full."""
         return all(has_room_for_alarm(self._store, part, TEXT_BYTES_MAX) for part in (MACHINES, LATE))
 
 
-def _describe(store: Store, wall_ms: int) -> str:
-    """Say which limit a full store has met, and what takes most of it."""
+def _describe(store: Store, now: Now) -> str:
+    """Say which limit the store is nearest to, and what takes most of it."""
     held = store.statistics()
-    by_count = held.records >= held.records_max
+    by_count = held.records / held.records_max >= min(held.bytes / held.bytes_max, 1)
     limit = f"--records-max {held.records_max}" if by_count else f"--bytes-max {held.bytes_max}"
-    text = f"refuses posts: its store is full ({limit})"
-    sample = _sample(store, wall_ms)
+    text = f"({limit})"
+    sample = _sample(store, now.wall_ms)
     if len(sample) < min(held.records, _SAMPLE_RECORDS_MIN):
         return text
     used = Counter[str]()

@@ -58,6 +58,10 @@ _HEALTHY_AGAIN: Final = {
     health.STORE: "has room for posts again",
     health.DISK: "can write to its disk again",
     health.CLOCK: "no longer refuses posts because of its clock",
+    health.FILES: "no longer lacks room for files",
+    health.CERTIFICATE: "no longer serves an expired certificate",
+    health.WARNING + health.CERTIFICATE: "no longer warns of its certificate",
+    health.WARNING + health.STORE: "no longer has a nearly full store",
 }
 
 
@@ -231,6 +235,10 @@ class CurrentStates:
             words = _HEALTHY_AGAIN.get(kind, words)
         if kind.startswith(health.UNSENT):
             words = "no longer warns of an earlier outage; posts that expired in it stay lost"
+        if health.subject_of(kind) == health.TOKEN:
+            token = kind.removeprefix(health.WARNING).partition("-")[2].rpartition("-")[0]
+            verb = "warns of the" if kind.startswith(health.WARNING) else "reports the expired"
+            words = f"no longer {verb} token {token!r}"
         text = f"{machine.removeprefix(notices.PREFIX)} {words}"
         return CurrentState("up", text, {"tags": RECOVERED_TAG}, is_pending=is_pending)
 

@@ -22,7 +22,7 @@ class Nodes:
         self.running.add(node)
         machines = SimpleNamespace(own_id=member, others=lambda: self.others)
         health = Health(node, node, self.table, self.write, machines, lambda: self.running - {node})
-        health.checks.append(lambda: finding)
+        health.checks.append(lambda: [finding])
         health.update(1)
         return health
 

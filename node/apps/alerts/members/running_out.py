@@ -1,0 +1,200 @@
+"""The checks for `Health` of the certificate, of tokens and of the room for files. No I/O and no clock.
+
+A certificate or token goes through these states:
+
+    fine       no finding
+    expiring   a warning
+    expired    the warning stays, and a trouble joins it. Without the warning, there is only the trouble.
+
+Each text ends with "; " and the way out, because a destination gets nothing but the text.
+After a restart, each check learns from `Health.held` what it had found.
+"""
+
+import re
+from collections.abc import Callable, Iterator
+from hashlib import sha256
+from math import inf
+from typing import Final, NamedTuple, Protocol
+
+from cluster.protocol.engine_io import Now
+from cluster.tokens.entry import Entry
+from node.apps.alerts.members.health import (
+    CERTIFICATE,
+    FILES,
+    TOKEN,
+    WARNING,
+    Health,
+    HealthFinding,
+    warning_finding,
+)
+from node.inputs.times import utc_time
+from node.replication.capacity import FileLimit
+from node.settings.certificates import Expiry
+
+_DAY_MS: Final = 86_400_000
+
+# A token with a shorter life is meant to expire.
+TOKEN_LIFE_MS_MIN: Final = 7 * _DAY_MS
+# The warning covers the last tenth of a token's life, but at most this long.
+TOKEN_WARNING_MS_MAX: Final = 14 * _DAY_MS
+# An expired token is named for so long, unless it is revoked.
+TOKEN_EXPIRED_MS: Final = 7 * _DAY_MS
+TOKENS_NAMED_MAX: Final = 5
+
+# Refusals that follow each other within this time are one trouble.
+FILES_CALM_S: Final = 1_800.0
+
+_RENEWAL: Final = "give the client a token under a new name, then revoke the old one"
+
+
+def _expiry_findings(
+    health: Health, kind: str, noun: str, end_ms: int, wall_ms: int, fix: str, brief: str
+) -> Iterator[HealthFinding]:
+    """Yield the findings on a certificate or token whose warning is due."""
+    end = f"{utc_time(end_ms):%Y-%m-%d %H:%M} UTC"
+    if wall_ms < end_ms or health.held(WARNING + kind):
+        yield warning_finding(kind, f"{noun} that expires on {end}; {fix}")
+    if wall_ms >= end_ms:
+        yield HealthFinding(kind, f"{noun} that expired on {end}; {fix}", False, brief)
+
+
+def certificate_findings(health: Health, served: Expiry | None, wall_ms: int) -> Iterator[HealthFinding]:
+    """Find that the certificate which the client port serves expires. Its file may hold a newer one."""
+    if served is not None and wall_ms >= served.warn_ms:
+        noun, brief = "serves a certificate", "has an expired certificate"
+        yield from _expiry_findings(health, CERTIFICATE, noun, served.end_ms, wall_ms, served.fix, brief)
+
+
+class TokenLookup(Protocol):
+    def get(self, key: bytes) -> Entry | None: ...
+    def entries(self) -> list[Entry]: ...
+
+
+class _UsedToken(NamedTuple):
+    entry: Entry
+    kind: str
+    warn_ms: int
+
+
+class TokenCheck:
+    """Finds the named tokens that are in use and expire.
+
+    A token is in use if a client has shown it to this node, or has had a feed open with it, within twice the
+    time of its warning before its end, or since. So a job that runs weekly is noticed before its last run.
+    If several nodes see one token, the first names it.
+    """
+
+    def __init__(self, health: Health, tokens: TokenLookup, wall_ms: Callable[[], int]) -> None:
+        self._health = health
+        self._tokens = tokens
+        self._wall_ms = wall_ms
+        self._used: dict[bytes, _UsedToken] = {}  # by key
+        self._written_ms: dict[bytes, int] = {}  # for the tokens of `--tokens-file`
+        self._has_resumed = False
+
+    def note_file(self, entries: list[Entry], modified_ms: int) -> None:
+        """Note the entries of `--tokens-file`. A line has no time of creation, so the file's stands in."""
+        self._written_ms = {entry.key: self._written_ms.get(entry.key, modified_ms) for entry in entries}
+
+    def note_use(self, entry: Entry) -> None:
+        """Note that a client uses this token, even if it has expired. This runs for each request."""
+        if entry.expires_ms is None or entry.anonymous or entry.key in self._used:
+            return
+        life_ms = entry.expires_ms - self._written_ms.get(entry.key, entry.created_ms)
+        warning_ms = min(life_ms // 10, TOKEN_WARNING_MS_MAX)
+        if life_ms > TOKEN_LIFE_MS_MIN and self._wall_ms() >= entry.expires_ms - 2 * warning_ms:
+            self._used[entry.key] = _UsedToken(entry, _kind_of(entry), entry.expires_ms - warning_ms)
+
+    def __call__(self) -> Iterator[HealthFinding]:
+        if not self._has_resumed:
+            self._resume()
+        wall_ms = self._wall_ms()
+        due = self._due(wall_ms)
+        left_to_others = self._health.left_to_others(wall_ms) if due else ()
+        found: list[list[HealthFinding]] = []
+        for entry, kind, _ in due:
+            noun, brief = f"has a client with the token {entry.name!r}", "has a client with an expired token"
+            findings = _expiry_findings(
+                self._health, kind, noun, entry.expires_ms or 0, wall_ms, _RENEWAL, brief
+            )
+            if own := [each for each in findings if each.kind not in left_to_others]:
+                found.append(own)
+        more = len(found) - TOKENS_NAMED_MAX
+        note = f" ({more} more in use expire too, see dayfly token list)" if more > 0 else ""
+        for own in found[:TOKENS_NAMED_MAX]:
+            yield from (each._replace(text=each.text + note) for each in own)
+
+    def _resume(self) -> None:
+        self._has_resumed = True
+        if self._health.holds_any(TOKEN):
+            tokens = (_UsedToken(entry, _kind_of(entry), 0) for entry in self._tokens.entries())
+            self._used |= {each.entry.key: each for each in tokens if self._is_named(each.kind)}
+
+    def _due(self, wall_ms: int) -> list[_UsedToken]:
+        """Return the tokens to warn of. Those that are named stay first, or they would get an all-clear."""
+        self._used = {key: each for key, each in self._used.items() if self._matters(each.entry, wall_ms)}
+        due = [each for each in self._used.values() if wall_ms >= each.warn_ms]
+        return sorted(due, key=lambda each: (not self._is_named(each.kind), each.entry.expires_ms, each.kind))
+
+    def _matters(self, used: Entry, wall_ms: int) -> bool:
+        """Return False once the token is revoked or long expired, or its line is gone or has another end."""
+        entry = self._tokens.get(used.key)
+        if entry is None or entry.revoked or entry.expires_ms is None or entry.expires_ms != used.expires_ms:
+            return False
+        return wall_ms < entry.expires_ms + TOKEN_EXPIRED_MS
+
+    def _is_named(self, kind: str) -> bool:
+        return bool(self._health.held(kind) or self._health.held(WARNING + kind))
+
+
+def _kind_of(entry: Entry) -> str:
+    """Return `token-NAME-HEX`, which becomes part of an id.
+
+    HEX tells namesakes apart. It covers the end too, because a line of `--tokens-file` can get a later one.
+    """
+    tag = sha256(entry.key + str(entry.expires_ms).encode()).hexdigest()[:8]
+    return f"{TOKEN}-{re.sub(r'[^A-Za-z0-9._-]', '_', entry.name[:40])}-{tag}"
+
+
+class FileRoom(Protocol):
+    lacking: FileLimit | None
+
+    def take_refusal(self) -> FileLimit | None: ...
+
+
+class FilesCheck:
+    """Finds that a node which is to keep all files lacks room for them.
+
+    Args:
+        bytes_max: the setting `--files-max`, or None for `auto`.
+        count_max: how many files a node can have.
+    """
+
+    def __init__(
+        self, health: Health, room: FileRoom, bytes_max: int | None, count_max: int, clock: Callable[[], Now]
+    ) -> None:
+        self._room = room
+        self._clock = clock
+        quota = f"--files-max {bytes_max or 'auto'}"
+        self._texts: dict[FileLimit | None, str] = {
+            "quota": f"lacks room for files: its {quota} is used up; "
+            "retract files, or restart it with a higher --files-max or with --files on-demand",
+            "disk": "lacks room for files: its disk takes no more; "
+            "free space there, or restart it with a lower --files-max or with --files on-demand",
+            "count": f"lacks room for files: it has {count_max:,}; "
+            "retract files, or send archives, because --files-max and --files on-demand keep that limit",
+        }
+        self._refused_s = -inf
+        self._refused_text = ""
+        # The time of a refusal is not saved, so the wait begins anew, unless `--files-max` has changed.
+        held = health.held(FILES)
+        if held is not None and held.text in self._texts.values():
+            self._refused_s, self._refused_text = clock().s, held.text
+
+    def __call__(self) -> Iterator[HealthFinding]:
+        now_s = self._clock().s
+        if limit := self._room.take_refusal():
+            self._refused_s, self._refused_text = now_s, self._texts[limit]
+        text = self._refused_text if now_s < self._refused_s + FILES_CALM_S else ""
+        if text := self._texts.get(self._room.lacking, text):
+            yield HealthFinding(FILES, text, False, "lacks room for files")
