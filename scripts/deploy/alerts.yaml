@@ -60,6 +60,28 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is {{ $value | humanizePercentage }} full. A full node refuses posts."
 
+      - alert: DayflyExpiresSoon
+        # DayflyNearlyFull covers the store.
+        expr: dayfly_running_out{what!="store"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A {{ $labels.what }} that {{ $labels.instance }} uses expires soon. dayfly status says when."
+
+      - alert: DayflyExpired
+        expr: dayfly_run_out{what=~"certificate|token"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A {{ $labels.what }} that {{ $labels.instance }} uses has expired."
+
+      - alert: DayflyNoRoomForFiles
+        expr: dayfly_run_out{what="files"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lacks room for files. Raise --files-max, or use --files on-demand."
+
       - alert: DayflyDiskTrouble
         expr: dayfly_journal_trouble == 1
         for: 1m

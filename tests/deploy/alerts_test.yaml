@@ -151,6 +151,31 @@ tests:
           - exp_labels: {severity: warning, job: dayfly, instance: b}
             exp_annotations: {summary: "b is 99% full. A full node refuses posts."}
 
+  - name: a certificate expires, a token has expired, and files find no room
+    interval: 1m
+    input_series:
+      - {series: 'dayfly_running_out{job="dayfly", instance="a", what="certificate"}', values: "1x10"}
+      - {series: 'dayfly_running_out{job="dayfly", instance="a", what="token"}', values: "0x10"}
+      - {series: 'dayfly_running_out{job="dayfly", instance="a", what="store"}', values: "1x10"}
+      - {series: 'dayfly_run_out{job="dayfly", instance="a", what="token"}', values: "2x10"}
+      - {series: 'dayfly_run_out{job="dayfly", instance="b", what="files"}', values: "1x10"}
+    alert_rule_test:
+      - alertname: DayflyExpiresSoon
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dayfly, instance: a, what: certificate}
+            exp_annotations: {summary: "A certificate that a uses expires soon. dayfly status says when."}
+      - alertname: DayflyExpired
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dayfly, instance: a, what: token}
+            exp_annotations: {summary: "A token that a uses has expired."}
+      - alertname: DayflyNoRoomForFiles
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dayfly, instance: b, what: files}
+            exp_annotations: {summary: "b lacks room for files. Raise --files-max, or use --files on-demand."}
+
   - name: a disk is full
     interval: 1m
     input_series:
