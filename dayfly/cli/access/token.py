@@ -95,9 +95,13 @@ def add(name: str, expires: str | None, wanted: str, as_json: bool, **given: Any
     (umask 077; dayfly token add backup --post backups/ > token.txt)
     dayfly token add phone --read '*'
     dayfly token add push --unifiedpush
-    dayfly token add router --post router/ --if-missing >> router.token
+    new=$(dayfly token add router --post router/ --if-missing)
+    [ -z "$new" ] || (umask 077; echo "$new" > router.token)
 
     In a pipe, only the token is printed. Warnings go to standard error.
+
+    --if-missing renews no token before its end. To replace a token in time, add one under a new name, give it
+    to the client, and then revoke the old one.
     """
     _entry(key_of(""), name, expires, **given)  # a mistake is a usage error, also without a node
     body = {"name": name, "expires_in": expires, **given}
