@@ -5,7 +5,8 @@
 - Two nodes with copies of one data directory overwrite each other's entry, and each lists the node that it
   replaced. A node that finds itself in that list has a running twin. The later one takes a new id.
 - A node enrols before it has the registry. If that turns out to be full, the last to enrol withdraw.
-- Only a disk that has never been in a cluster retires another. So two disks that take turns both stay.
+- A new disk retires the absent member that had its name and address. A disk that returns retires only a
+  member that had replaced it. So a machine that boots once without its data disk stays one member.
 """
 
 from cluster.address import format_address, parse_address
@@ -23,7 +24,7 @@ from cluster.registry.machines import (
     MemberValue,
     Replacement,
 )
-from cluster.registry.table import RegistryTable
+from cluster.registry.table import RegistryTable, read_value
 
 # How many earlier nodes and optional `--join` values an entry keeps.
 EARLIER_MAX, JOINS_MAX = 4, 16
@@ -69,6 +70,8 @@ class OwnEntry:
             entries = []
         else:
             return machines.removal(machines.own_id, now)
+        if self._runs_beside_predecessor():
+            entries.append(self._table.tombstone(f"{REPLACED}/{machines.own_id}", now.wall_ms))
         if value != held:
             entries.append(self._table.edit(f"{MEMBER}/{machines.own_id}", value, now.wall_ms))
         return entries
@@ -104,14 +107,26 @@ class OwnEntry:
 
     def _replaces(self, own: MemberValue, own_address: str, other: Machine) -> bool:
         """Whether this disk has taken the place of another member's."""
-        if not self._is_new or not own_address or other.is_present or other.id in self._retired:
+        if not own_address or other.is_present or other.id in self._retired:
             return False
         if other.value.name != own.name or other.value.address not in self._addresses(own_address):
+            return False
+        if not self._is_new and self._machines.own_id not in self._retired_by(other.id):
             return False
         if other.value.down_after_ms and not own.down_after_ms:  # The watch would end unnoticed.
             return False
         # Behind one NAT, two machines can have one address. If both have run at once, they are two.
         return other.known is None or other.known.left_s - other.known.arrived_s < OVERLAP_S
+
+    def _runs_beside_predecessor(self) -> bool:
+        """Whether the member that this one has replaced runs too. It is then another machine."""
+        retired = self._retired_by(self._machines.own_id)
+        return any(m.is_present and m.known and (m.id,) == retired for m in self._machines.others())
+
+    def _retired_by(self, id: str) -> tuple[str, ...]:
+        """Return the ids of the members that this one has replaced, also of those that have returned."""
+        found = read_value(self._table.of_kind(REPLACED).get(id), Replacement)
+        return found.old if found else ()
 
     def _addresses(self, own_address: str) -> set[str]:
         """Return this node's addresses as its peers see them. Those beyond a NAT see another one."""
@@ -119,7 +134,11 @@ class OwnEntry:
         return {own_address} | {format_address(peer.hello.seen, port) for peer in self._peers.values()}
 
     def _retire(self, replaced: list[Machine], own: MemberValue, now: Now) -> list[RegistryEntry]:
-        self._retired += [machine.id for machine in replaced]
+        for machine in replaced:
+            # Its own predecessors are passed on, because each of those disks can still return.
+            if inherited := self._machines.replacement(machine.id):
+                self._retired += inherited.old
+            self._retired.append(machine.id)
         value = Replacement(own.name, tuple(self._retired[-EARLIER_MAX:]), now.wall_ms)
         entries = [self._table.edit(f"{REPLACED}/{self._machines.own_id}", value, now.wall_ms)]
         return entries + [entry for machine in replaced for entry in self._machines.removal(machine.id, now)]

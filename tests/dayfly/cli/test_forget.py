@@ -62,6 +62,28 @@ def test_a_replaced_disk_is_one_row_and_a_warning_until_it_is_forgotten(add, run
     assert rows(pi) == [("nas", "up", True)]
 
 
+def test_boots_with_and_without_the_data_disk_leave_one_member(add, run, tmp_path):
+    pi = add("pi")
+    nas = add("nas")
+    wait_until(lambda: rows(pi) == [("nas", "up", True)], "nas enrols")
+    mounted, other = tmp_path / "nas", tmp_path / "other"
+    other.mkdir()
+    for boot in (1, 2, 3, 4):
+        assert run("token", "add", f"x{boot}", "--post", "x/", "--node", "pi").code == 0
+        stop(nas)
+        mounted.rename(tmp_path / "swap")
+        other.rename(mounted)
+        (tmp_path / "swap").rename(other)
+        nas.start().wait_ready()
+        wait_until(
+            lambda boot=boot: run("list", "--node", pi.url).out.count("is back, with a new disk") == boot,
+            "the notice comes",
+        )
+        assert rows(pi) == [("nas", "up", True)]
+        assert run("token", "revoke", f"x{boot}", "--node", "pi").code == 0
+        assert run("status", "--node", pi.url).code == 0
+
+
 def test_machines_leave_by_themselves_keep_a_given_id_or_are_forgotten_together(add, run, tmp_path):
     pi = add("pi")
     web = add("web", "--forget-on-stop")

@@ -45,19 +45,47 @@ def test_many_new_disks_leave_one_member_and_one_warning():
     ends_with(house, NEW_DISK, NEW_DISK, NEW_DISK)
 
 
-def test_two_disks_that_take_turns_both_stay():
+@pytest.mark.heavy_after_first
+@pytest.mark.parametrize(("away_s", "how"), [(1, "leave"), (30, "power")])
+def test_two_disks_that_take_turns_are_one_member(away_s, how):
     house = House()
     nas, pi, _ = house.boxes
-    other = house.backup(nas)
-    replace_disk(house, nas, 1, how="leave")
-    for _ in range(3):
-        house.stop(nas, how="leave")
+    other = Disk("0" * 16)
+    for _ in range(4):
+        house.stop(nas, how=how)
+        house.run(away_s)
         nas.disk, other = other, nas.disk
         house.start(nas)
-        house.run(5)
-        assert pi.host.members() == ["desk", "nas", "nas"]
-    assert pi.host.machines.old_disks() == {}
-    assert house.said() == [NEW_DISK]
+        house.run(15)
+        assert pi.host.members() == ["desk", "nas"]
+        assert pi.host.machines.old_disks() == {nas.disk.id: "nas"}
+    house.run(110)
+    ends_with(house, *[NEW_DISK] * 4, *["nas is down"] * (4 if how == "power" else 0))
+
+
+def test_a_disk_that_returns_after_several_others_retires_the_last():
+    house = House()
+    nas, pi, _ = house.boxes
+    first = house.backup(nas)
+    for id in "12":
+        replace_disk(house, nas, 1, id * 16, how="leave")
+    house.stop(nas, how="leave")
+    nas.disk = first
+    house.start(nas)
+    house.run(15)
+    assert pi.host.members() == ["desk", "nas"]
+    ends_with(house, *[NEW_DISK] * 3)
+
+
+def test_a_disk_that_returns_in_another_machine_of_the_same_name_retires_nobody():
+    house = House()
+    nas, pi, _ = house.boxes
+    first = house.backup(nas)
+    replace_disk(house, nas, 1, how="leave")
+    house.stop(nas, how="leave")
+    house.add("nas", disk=first)
+    house.run(15)
+    assert pi.host.members() == ["desk", "nas", "nas"]
 
 
 def test_a_machine_that_is_not_watched_does_not_end_the_watch_on_its_predecessor():
@@ -124,3 +152,18 @@ def test_a_new_disk_is_recognised_with_peers_on_both_sides_of_a_nat(monkeypatch,
         replace_disk(house, nas, 1, id * 16)
         assert pi.host.members() == ["desk", "nas"]
     ends_with(house, *[NEW_DISK] * 3)
+
+
+def test_two_machines_with_one_name_behind_one_nat_stay_two_once_both_have_run(monkeypatch):
+    hello = MemberHost.hello
+    monkeypatch.setattr(MemberHost, "hello", lambda host, seen="": hello(host, "203.0.113.1"))
+    house = House()
+    nas, pi, _ = house.boxes
+    first = house.backup(nas)
+    replace_disk(house, nas, 1, how="leave")
+    namesake = house.add("nas", disk=first)
+    house.run(20)
+    house.stop(nas, namesake, how="leave")
+    house.start(namesake)
+    house.run(15)
+    assert pi.host.members() == ["desk", "nas", "nas"]
