@@ -147,6 +147,12 @@ def _hint(written: str) -> str:
         return "This Python lacks venv. On Debian and Ubuntu: apt install python3-venv"
     if "THESE PACKAGES DO NOT MATCH THE HASHES" in written:
         return "A package differs from the one in the lock file. Do not use this package index."
+    if "Failed building wheel" in written:
+        return (
+            "A package has no wheel for this machine, so it needs a C compiler.\n"
+            "On Debian and Ubuntu: apt install build-essential python3-dev libffi-dev\n"
+            "If the package is cryptography, it also needs Rust; see docs/install.md."
+        )
     return "Check the network connection, then run the same command again."
 
 

@@ -120,6 +120,36 @@ def test_a_failing_installation_shows_why_and_is_tried_again(checkout: Path) -> 
         assert ended.returncode == 1
         assert "No matching distribution found for dayfly-needs-no-such==1" in ended.stderr
         assert "could not be set up: installing the packages failed" in ended.stderr
+        assert "Check the network" in ended.stderr
+
+
+# A build backend whose package needs a compiler that is not there.
+BACKEND = """
+import os, subprocess
+def prepare_metadata_for_build_wheel(folder, config_settings=None):
+    os.mkdir(f"{folder}/native-1.dist-info")
+    with open(f"{folder}/native-1.dist-info/METADATA", "w") as file:
+        file.write("Metadata-Version: 2.1\\nName: native\\nVersion: 1\\n")
+    return "native-1.dist-info"
+def build_wheel(*arguments):
+    subprocess.run(["/no/gcc"])
+"""
+
+
+@pytest.mark.heavy
+def test_a_package_that_cannot_be_compiled_names_the_compiler(checkout: Path) -> None:
+    (source := checkout / "native-1").mkdir()
+    (source / "backend.py").write_text(BACKEND)
+    (source / "pyproject.toml").write_text(
+        '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
+    )
+    archive = Path(shutil.make_archive(str(source), "gztar", checkout, source.name))
+    digest = hashlib.sha256(archive.read_bytes()).hexdigest()
+    (checkout / "requirements.lock").write_text(f"native==1 --hash=sha256:{digest}\n")
+    ended = prepare(checkout, PIP_NO_INDEX="1", PIP_FIND_LINKS=str(checkout), PIP_CONFIG_FILE=os.devnull)
+    assert ended.returncode == 1
+    assert "needs a C compiler" in ended.stderr
+    assert "Check the network" not in ended.stderr
 
 
 @pytest.mark.parametrize("version", ["2.7.18", "3.9.18", "3.10.0"])
