@@ -5,6 +5,7 @@ The test starts the node itself in place of `dayfly service install`.
 
 import json
 import shutil
+import tarfile
 
 import pytest
 
@@ -54,3 +55,31 @@ def test_the_routers_token_works_and_an_alarm_reaches_the_phone(receiver, tmp_pa
     finally:
         pi.kill()
         new_nas.kill()
+
+
+@pytest.mark.heavy_after_first
+@pytest.mark.parametrize(
+    ("folder", "quoted"), [("my disk/node", '"HOME/my disk/node"'), ("Zoë", "'~/Zoë'  # moved")]
+)
+def test_the_backup_saves_the_data_directory_that_the_settings_name(tmp_path, folder, quoted):
+    back_up, restore, _ = (example.code for example in examples((ROOT / "docs/deploy/README.md").read_text()))
+    pi = Machine(tmp_path / "pi")
+    for name in (".local/share/dayfly/node", folder):
+        (pi.home / name).mkdir(parents=True)
+        for file in ("member.json", "registry.jsonl"):
+            (pi.home / name / file).write_text(name)
+    (pi.home / ".config/dayfly").mkdir(parents=True)
+    settings = pi.home / ".config/dayfly/dayfly.toml"
+    settings.write_text(f"data_dir = {quoted.replace('HOME', str(pi.home))}\n")
+    pi.type(back_up)
+    for name in (".config", ".local", folder):
+        shutil.rmtree(pi.home / name)
+    pi.type(restore.replace("dayfly service install", ""))
+    assert (pi.home / folder / "registry.jsonl").read_text() == folder
+    assert not (pi.home / ".local/share/dayfly/node").exists()
+
+    # A failed backup leaves the last one as it is.
+    (pi.home / folder / "member.json").unlink()
+    pi.type(back_up, code=2)
+    with tarfile.open(pi.home / "dayfly-backup.tar.gz") as archive:
+        assert str(pi.home / folder / "member.json") in archive.getnames()
