@@ -31,7 +31,7 @@ def without_dayfly(home, installed):
     machine.environment["PYTHONPATH"] = ""
     machine.add_program(
         "pipx",
-        f"case $1 in install) ln -sf {installed.programs}/dayfly {command};; uninstall) rm {command};; esac",
+        f"case $1 in uninstall) rm {command};; *install) ln -sf {installed.programs}/dayfly {command};; esac",
     )
     machine.add_program("git", "true")
     for tool in ("systemctl", "journalctl", "loginctl"):
@@ -65,6 +65,7 @@ def test_install_then_upgrade(installed, tmp_path):
         with following("docs/upgrade.md", nas) as page:
             page.run("git pull")
             nas.type("dayfly post --id kept hello")
+            page.run("pipx reinstall")
             page.run("git checkout")
             assert nas.type("dayfly get kept") == "hello"
             page.run("pipx uninstall")
