@@ -4,7 +4,7 @@ Start: load the journal, bind the client ports, start the node, then serve clien
 links, then the journal, so that records that were just posted still reach peers.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Protocol
 
@@ -58,13 +58,21 @@ def first_message(error: BaseException) -> str:
     return str(getattr(first, "strerror", None) or first)
 
 
-async def serve(config: Config, host: Host, validators: Sequence[Validator] = ()) -> None:
-    """Run a node until the host stops it. Raises StartError or KeyFileError, possibly in a group."""
+async def serve(
+    config: Config,
+    host: Host,
+    validators: Sequence[Validator] = (),
+    on_progress: Callable[[], None] = lambda: None,
+) -> None:
+    """Run a node until the host stops it. Raises StartError or KeyFileError, possibly in a group.
+
+    `on_progress` is passed to `open_journal`.
+    """
     store = None
     restored = RestoredValues()
     if config.data_dir is not None:
         _warn_of_memory(config)  # The memory may run out while the journal loads.
-        store = await _open_journal(config, config.data_dir, restored, host.stopping)
+        store = await _open_journal(config, config.data_dir, restored, host.stopping, on_progress)
         if store is None:
             return
     stop_by_s: float | None = None
@@ -81,7 +89,11 @@ def _warn_of_memory(config: Config) -> None:
 
 
 async def _open_journal(
-    config: Config, data_dir: Path, restored: RestoredValues, stopping: trio.Event
+    config: Config,
+    data_dir: Path,
+    restored: RestoredValues,
+    stopping: trio.Event,
+    on_progress: Callable[[], None],
 ) -> JournalStore | None:
     """Return None if `stopping` is set while the records load."""
     store: JournalStore | None = None
@@ -93,7 +105,7 @@ async def _open_journal(
 
         nursery.start_soon(cancel)
         try:
-            store = await open_journal(config, data_dir, system_clock().wall_ms, restored)
+            store = await open_journal(config, data_dir, system_clock().wall_ms, restored, on_progress)
         except StoreUnusable as error:
             raise StartError(str(error)) from None
         nursery.cancel_scope.cancel()

@@ -3,6 +3,7 @@
 import contextlib
 import math
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import trio
@@ -35,9 +36,15 @@ PROGRESS_EVERY_S = 2.0
 
 
 async def open_journal(
-    config: Config, data_dir: Path, wall_ms: int, listener: RestoreListener | None = None
+    config: Config,
+    data_dir: Path,
+    wall_ms: int,
+    listener: RestoreListener | None = None,
+    on_progress: Callable[[], None] = lambda: None,
 ) -> JournalStore:
     """Load the journal into a new store, in about ten seconds per million records.
+
+    `on_progress` is called in another thread after each batch of records, and must not raise.
 
     Raises:
         StoreUnusable: the directory is locked or unusable.
@@ -45,7 +52,7 @@ async def open_journal(
     """
     signature = read_signature(config.validator, config.validator_key_file)
     limits = StoreLimits(config.records_max, config.bytes_max, config.record_memory)
-    progress = RestoreProgress(data_dir, "reading the journal")
+    progress = RestoreProgress(data_dir, "reading the journal", on_progress)
     store = await trio.to_thread.run_sync(
         lambda: JournalStore(config.ttl_ms, limits, DataDir(data_dir), wall_ms, progress, listener),
         abandon_on_cancel=True,
@@ -54,7 +61,7 @@ async def open_journal(
     try:
         # If the node is stopped meanwhile, wait for this thread, which then ends early. The store must not be
         # closed while the thread uses it.
-        await trio.to_thread.run_sync(_keep_signature, store, signature, data_dir, wall_ms)
+        await trio.to_thread.run_sync(_keep_signature, store, signature, data_dir, wall_ms, on_progress)
         await trio.lowlevel.checkpoint_if_cancelled()
     except BaseException as error:  # also if the start is cancelled
         await close_journal(store, trio.current_time() + GIVE_UP_S)
@@ -64,7 +71,13 @@ async def open_journal(
     return store
 
 
-def _keep_signature(store: JournalStore, signature: SignatureValidator, data_dir: Path, wall_ms: int) -> None:
+def _keep_signature(
+    store: JournalStore,
+    signature: SignatureValidator,
+    data_dir: Path,
+    wall_ms: int,
+    on_progress: Callable[[], None],
+) -> None:
     """Recheck the saved records if `--validator` has changed.
 
     Raises:
@@ -76,8 +89,9 @@ def _keep_signature(store: JournalStore, signature: SignatureValidator, data_dir
         before = read_text(path)
     except OSError:
         before = "md5"  # versions that did not write this file had no other validator
+    progress = RestoreProgress(data_dir, "checking the signatures", on_progress)
     # If this node sent records with wrong signatures, other nodes would refuse them and ban this node.
-    if before != signature.name and (bad := _count_bad(store, signature, data_dir, wall_ms)):
+    if before != signature.name and (bad := _count_bad(store, signature, wall_ms, progress)):
         raise StoreUnusable(
             f"{bad} records in {data_dir} were signed for {before!r} and are not valid for "
             f"{signature.name!r}: use the earlier --validator and keys again, or another --data-dir"
@@ -86,9 +100,11 @@ def _keep_signature(store: JournalStore, signature: SignatureValidator, data_dir
         replace_file(path, f"{signature.name}\n".encode())
 
 
-def _count_bad(store: JournalStore, signature: SignatureValidator, data_dir: Path, wall_ms: int) -> int:
+def _count_bad(
+    store: JournalStore, signature: SignatureValidator, wall_ms: int, progress: "RestoreProgress"
+) -> int:
     bad, done, after = 0, 0, b""
-    progress, total = RestoreProgress(data_dir, "checking the signatures"), store.statistics().records
+    total = store.statistics().records
     while records := store.page(after, wall_ms, CHECK_RECORDS, READ_BYTES):
         progress(done, total)
         trio.from_thread.check_cancelled()
@@ -118,8 +134,9 @@ async def close_journal(store: JournalStore, close_by_s: float) -> None:
 class RestoreProgress:
     """An `OnProgress` that logs `event` now and then, so that users see why a start is slow."""
 
-    def __init__(self, data_dir: Path, event: str) -> None:
+    def __init__(self, data_dir: Path, event: str, on_progress: Callable[[], None]) -> None:
         self._data_dir, self._event = data_dir, event
+        self._on_progress = on_progress
         self._start_s = time.monotonic()
         self._logged_s = -math.inf
 
@@ -128,6 +145,7 @@ class RestoreProgress:
         return time.monotonic() - self._start_s
 
     def __call__(self, done: int, total: int) -> None:
+        self._on_progress()
         if done + total and self.seconds >= self._logged_s + PROGRESS_EVERY_S:
             self._logged_s = self.seconds
             _log.info(self._event, path=str(self._data_dir), done=done, total=total or None)

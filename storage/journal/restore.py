@@ -248,7 +248,9 @@ class Restorer:
         bounds = [key_bound(oldest_ms + self._ttl_ms * n // RESCUE_SLICES) for n in range(RESCUE_SLICES)]
         # One pass from the start also reaches rows that a search misses because a page above them is damaged.
         # Its bounds lie beyond every key, even a damaged one.
-        yield from self._readable(file.records(b"", b"\xff" * (KEY_BYTES + 1)))
+        for batch in batches(self._readable(file.records(b"", b"\xff" * (KEY_BYTES + 1))), READ_ROWS):
+            yield from batch
+            self._progress(0, 0)
         done = 0
         for begin, end in pairwise([*bounds, b"\xff"]):
             for record in self._readable(file.records(begin, end)):

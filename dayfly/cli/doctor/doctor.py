@@ -24,6 +24,7 @@ from dayfly.cli.doctor.finding import Finding
 from dayfly.cli.doctor.findings import Facts, Probe, Responses, exit_code, findings
 from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.peer_words import Peers
+from dayfly.cli.service.node_service import is_starting
 from dayfly.cli.table import wrapped
 from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.request import NODE_DEFAULT
@@ -109,6 +110,7 @@ async def _gather_facts(config: Config, given: Collection[str], client: Client, 
         key_error=_key_error(config),
         group="" if config.multicast is None else format_address(*config.multicast),
         responses=responses,
+        is_starting=nobody and is_here and is_starting(),
         permission_needed=guards_local_network() and is_here,
         lan=config.lan if responses.node is None or responses.node.lan is None else responses.node.lan,
         free=[_listen(*port) for port in (config.http, config.peer) if port[1]] if nobody else [],

@@ -13,6 +13,7 @@ from dayfly.cli.doctor.members import member_findings
 from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.peer_words import Peer, other_releases, undialable
 from dayfly.cli.reach_words import ISOLATED, listed
+from dayfly.cli.service.node_service import STARTING
 from node.apps.alerts.members.monitor import STOPPED_FACTOR
 from node.apps.alerts.status.clocks import CLOCK_RISK
 from node.process.terminal import EXIT_UNREACHABLE
@@ -107,6 +108,7 @@ class Facts:
         permission_needed: the node is on a Mac, which can keep a program off the local network.
         certificate: what the node shows, as DER; empty if the handshake failed, and None without HTTPS.
         addresses: the IP addresses at which clients reach the node.
+        is_starting: no node answers, but this user's service is reading its journal.
     """
 
     url: str
@@ -126,6 +128,7 @@ class Facts:
     certificate: bytes | None = None
     addresses: list[str] = field(default_factory=list[str])
     watch_meant: bool = False
+    is_starting: bool = False
 
 
 def findings(facts: Facts) -> Iterator[Finding]:
@@ -133,6 +136,8 @@ def findings(facts: Facts) -> Iterator[Finding]:
     if facts.responses.refused:
         fix = REFUSAL_FIXES.get(facts.responses.refused, "try again in a moment, or read the node's log")
         yield Finding("node", "bad", f"{facts.url}: {facts.responses.error}", fix)
+    elif facts.is_starting:
+        yield Finding("node", "bad", STARTING, "wait for that with: dayfly service start")
     elif node is None:
         fix = "start a node with `dayfly up`, or give its address with --http"
         yield Finding("node", "bad", facts.responses.error, fix)

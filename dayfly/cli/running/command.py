@@ -79,7 +79,7 @@ def up(
     dayfly.toml. If you use several, the flag wins, then the variable, then the file.
     """
     if as_service:
-        from dayfly.cli.service.node_service import service_settings
+        from dayfly.cli.service.node_service import note_progress, service_settings
 
         gathered = service_settings(flags, file)
     else:
@@ -100,7 +100,7 @@ def up(
     with logging_to_stderr(config.log_format, config.log_level):
         from dayfly.cli.running.process import run_process
 
-        reason = run_process(config, parent_pipe)
+        reason = run_process(config, parent_pipe, note_progress if as_service else lambda: None)
     if reason:
         end(reason, EXIT_REFUSED)
 

@@ -1,6 +1,7 @@
 """What `dayfly up` does because its node has the process to itself: signals, limits and the greeting."""
 
 import gc
+from collections.abc import Callable
 from contextlib import ExitStack
 
 import trio
@@ -21,16 +22,16 @@ from node.system import die_with_parent, raise_open_files_max
 GC_THRESHOLDS = (5_000, 20, 100)
 
 
-def run_process(config: Config, parent_pipe: int | None = None) -> str:
+def run_process(config: Config, parent_pipe: int | None, on_progress: Callable[[], None]) -> str:
     """Run a node until a signal, or until EOF on the descriptor `parent_pipe`.
 
-    Return why it could not start; empty after a normal stop.
+    Return why it could not start; empty after a normal stop. `on_progress` is called while the journal loads.
     """
     raise_open_files_max(config.connections_max + FILES_RESERVED)
     reason = ""
     try:
         with ExitStack() as last:
-            trio.run(ProcessHost(parent_pipe, last).run, config)
+            trio.run(ProcessHost(parent_pipe, last).run, config, on_progress)
     except* (StartError, KeyFileError) as errors:
         reason = first_message(errors)
     return reason
@@ -45,14 +46,14 @@ class ProcessHost:
         self._last = last
         self._controls: list[Control] = []  # It is empty while the journal loads.
 
-    async def run(self, config: Config) -> None:
+    async def run(self, config: Config, on_progress: Callable[[], None]) -> None:
         if self._parent_pipe is not None:
             die_with_parent()  # a process under SIGSTOP cannot notice that the pipe closes
         async with trio.open_nursery() as watchers:
             await watchers.start(follow_signals, self.stopping, self._controls)
             if self._parent_pipe is not None:
                 watchers.start_soon(follow_parent, self._parent_pipe, self.stopping)
-            await serve(config, self)
+            await serve(config, self, on_progress=on_progress)
             watchers.cancel_scope.cancel()
 
     def make_control(self, node: Node) -> Control:

@@ -61,12 +61,15 @@ def run_and_report(
         with settings.connected() as client:
             warning = with_retries(partial(_report, client, name, definition, mistake, failure, facts), _tell)
     except _REPORT_ERRORS as error:
+        from dayfly.cli.service.node_service import without_second_start
+
+        why = without_second_start(str(error))
         if failure:
-            _tell(f"the command failed, and its report had a problem: {error}")
+            _tell(f"the command failed, and its report had a problem: {why}")
         elif isinstance(error, NodeRefused) and error.subcode == "counted":
-            _tell(f"the command succeeded, but its report had a problem: {error}")
+            _tell(f"the command succeeded, but its report had a problem: {why}")
         else:
-            _tell(f"the command succeeded, but reporting that did not work: {error}")
+            _tell(f"the command succeeded, but reporting that did not work: {why}")
         return outcome.code or _exit_code(error)
     if warning:
         _tell(warning)

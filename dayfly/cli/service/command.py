@@ -200,12 +200,21 @@ def stop(inbox: bool) -> None:
 @click.option("--inbox", is_flag=True, help="Start the inbox instead of the node.")
 @click.pass_context
 def start(ctx: click.Context, inbox: bool) -> None:
-    """Start the service, unless it is already running.
+    """Start the service, unless it is already running. Wait while its node reads its journal.
 
     The exit code is 0 only if the node answers, and 4 if no service is installed.
     """
+    from dayfly.cli.service.node_service import is_starting, wait_for_node
+    from dayfly.cli.service.texts import ServiceError
+
     with _reported():
-        is_present = _installed(inbox).is_present()
+        manager = _installed(inbox)
+        is_present = manager.is_present()
+        if not inbox and is_starting():
+            try:
+                wait_for_node(manager)
+            except ServiceError as error:
+                end(str(error), EXIT_UNREACHABLE)
     # A service that has crashed is still loaded in launchd, so it too must be stopped first.
     ctx.invoke(status if is_present else restart, inbox=inbox)
 
@@ -238,13 +247,15 @@ def status(inbox: bool) -> None:
 
     The exit code is 0 if the node answers, 3 if it does not, and 4 if no service is installed.
     """
-    from dayfly.cli.service.node_service import answering_node
+    from dayfly.cli.service.node_service import STARTING, WAIT_ADVICE, answering_node, is_starting
 
     with _reported():
         manager = _installed(inbox)
         if inbox:
             _inbox_status(manager)
             return
+        if is_starting():
+            end(f"{STARTING}\nLog: {manager.log}\n{WAIT_ADVICE}", EXIT_UNREACHABLE)
         if (node := answering_node()) is None:
             state = "runs, but its node does not answer" if manager.is_present() else "does not run"
             advice = f"Log: {manager.log}\nTo start it again: dayfly service restart"

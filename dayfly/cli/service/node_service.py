@@ -2,18 +2,22 @@
 
 import contextlib
 import os
+import re
 import socket
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from cluster.address import WILDCARD_HOSTS, format_address
 from dayfly.cli.service.environment import carried_variables
-from dayfly.cli.service.managers import Manager, install_checked, manager_of, wait_for
-from dayfly.cli.service.presence import running_pid
+from dayfly.cli.service.managers import POLL_S, Manager, install_checked, manager_of
+from dayfly.cli.service.presence import running_pid, touch, touched_ms
 from dayfly.cli.service.texts import Service, ServiceError
 from dayfly.running.local import LocalNode, answers, running_nodes, stop_node
 from node.client import NodeRefused, NodeUnreachable
+from node.process.clock import system_wall_ms
+from node.process.terminal import tell_lines
 from node.settings.config import Config, load
 from node.settings.folders import config_folder, data_folder
 from node.settings.key_files import KeyFileError
@@ -22,8 +26,14 @@ from node.settings.table import SETTINGS
 
 NAME = "dayfly"
 
-# A million records load in well under this.
+# A start fails if the node neither answers nor makes progress with its journal for this long.
 START_S_MAX = 120.0
+
+# A command that has waited this long for the journal says so.
+QUIET_S = 3.0
+
+STARTING = "the service is starting; its node answers when it has read its journal"
+WAIT_ADVICE = "To wait for that: dayfly service start"
 
 
 def node_manager(file: Path | None = None) -> Manager:
@@ -70,6 +80,25 @@ def _nodes() -> list[LocalNode]:
     return [node for node in running_nodes() if node.pid == pid]
 
 
+def note_progress() -> None:
+    """Tell the commands that wait for this service that its node has read more of its journal."""
+    touch(NAME)
+
+
+def is_starting() -> bool:
+    """Return whether the service runs and has lately made progress, but its node is not up yet."""
+    with contextlib.suppress(OSError, RuntimeError):  # RuntimeError: the home is missing, or another user's.
+        is_recent = abs(system_wall_ms() - touched_ms(NAME)) < START_S_MAX * 1000
+        return is_recent and running_pid(NAME) is not None and not _nodes()
+    return False
+
+
+def without_second_start(message: str) -> str:
+    """Return an error's message. If the service is starting, that replaces the advice to start a node."""
+    cause, count = re.subn(r"(; s|\nS)tart (one|it) with:? `?dayfly up(?s:.*)", "", message)
+    return f"{cause}\n{STARTING}\n{WAIT_ADVICE}" if count and is_starting() else message
+
+
 def _stop() -> None:
     for node in _nodes():
         with contextlib.suppress(NodeRefused, NodeUnreachable):  # then the manager kills it
@@ -102,8 +131,35 @@ def _check_port(host: str, port: int) -> None:
 def start_node(manager: Manager) -> LocalNode:
     """Start the stopped service, and return its node once that answers. Raises ServiceError, OSError."""
     manager.start()
-    in_time = wait_for(lambda: answering_node() or not manager.is_running(), START_S_MAX)
-    if node := answering_node():
-        return node
-    what = "ended at its start" if in_time else f"did not answer within {START_S_MAX:.0f} s"
-    raise ServiceError("\n  ".join([f"the node {what}; its log: {manager.log}", *manager.last_lines()]))
+    return wait_for_node(manager)
+
+
+def wait_for_node(manager: Manager) -> LocalNode:
+    """Return the node of the started service once it answers. Raises ServiceError, OSError.
+
+    The wait lasts as long as the node makes progress with its journal. Only one process can prolong it,
+    because a node that is killed while it reads, as for lack of memory, makes progress after each restart.
+    """
+    began_s = progress_s = time.monotonic()
+    pid, touched = running_pid(NAME), touched_ms(NAME)
+    reader: int | None = None  # the process that has made progress
+    has_told = False
+    while (node := answering_node()) is None:
+        now_s = time.monotonic()
+        pid_before, touched_before = pid, touched
+        pid, touched = running_pid(NAME), touched_ms(NAME)
+        if reader not in (None, pid) or (pid is None and not manager.is_running()):
+            raise _failure(manager, "ended at its start")
+        if pid is not None and pid == pid_before and touched != touched_before:
+            reader, progress_s = pid, now_s
+            if not has_told and now_s - began_s >= QUIET_S:
+                has_told = True
+                tell_lines(f"the node is reading its journal; waiting for it\nIts progress: {manager.log}")
+        elif now_s - progress_s > START_S_MAX:
+            raise _failure(manager, f"did not answer, and made no progress for {START_S_MAX:.0f} s")
+        time.sleep(POLL_S)
+    return node
+
+
+def _failure(manager: Manager, what: str) -> ServiceError:
+    return ServiceError("\n  ".join([f"the node {what}; its log: {manager.log}", *manager.last_lines()]))

@@ -1,4 +1,7 @@
-"""A running service locks a file with its pid. A port or a pid alone could be another program's."""
+"""A running service locks a file with its pid. A port or a pid alone could be another program's.
+
+The service touches that file while its start makes progress. That also works on a full disk.
+"""
 
 import contextlib
 import os
@@ -33,6 +36,18 @@ def present(name: str) -> Generator[None]:
         file.truncate(0)
         file.write(b"%d\n" % os.getpid())
         yield
+
+
+def touch(name: str) -> None:
+    with contextlib.suppress(OSError, RuntimeError):  # RuntimeError: the user has no home folder.
+        os.utime(_path(name))
+
+
+def touched_ms(name: str) -> int:
+    """Return the wall time at which the service started or last called `touch`, or 0 if it never ran."""
+    with contextlib.suppress(FileNotFoundError):
+        return _path(name).stat().st_mtime_ns // 1_000_000
+    return 0
 
 
 def running_pid(name: str) -> int | None:

@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
+from math import inf
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -21,7 +22,7 @@ from dayfly.cli.service.texts import Service, ServiceError
 from node.client import Client
 from node.process.logs import LOG_FILE_BYTES_MAX
 from tests.dayfly.commands import ENVIRONMENT, Result
-from tests.processes import ROOT, cluster, wait_until
+from tests.processes import ROOT, cluster, free_port, wait_until
 
 ODD = "Zoë 100%h $HOME ${x}"
 SERVICE = Service("dayfly", "Dayfly node", ("up", "--config", f'/{ODD}/"a\\'), sys.executable, "dayfly", {})
@@ -101,11 +102,16 @@ class User:
         )
         self.settings.chmod(0o600)
 
-    def service(self, *arguments, **environment):
+    def command(self, *arguments):
         program = f"from node import system, __main__; system.service_manager = lambda: {self.manager!r}"
-        command = [sys.executable, "-c", f"{program}; __main__.main()", "service", *arguments]
-        variables = self.environment | environment
+        return [sys.executable, "-c", f"{program}; __main__.main()", *arguments]
+
+    def run(self, *arguments, **environment):
+        command, variables = self.command(*arguments), self.environment | environment
         return Result(subprocess.run(command, env=variables, cwd=self.home, capture_output=True, check=False))
+
+    def service(self, *arguments, **environment):
+        return self.run("service", *arguments, **environment)
 
     def install(self):
         done = self.service("install")
@@ -286,3 +292,82 @@ def test_a_service_gets_the_proxy_and_the_authorities_but_no_password(tmp_path):
     assert "s3cret" not in done.out + done.err
     assert "does not get ALL_PROXY" in done.err
     assert "EnvironmentFile=" in done.err
+
+
+def waited(monkeypatch, *, reads_until_s, answers_at_s=inf, killed_every_s=inf):
+    """Wait for a node in virtual time. Return the node or the error's text, and the time that it took."""
+    clock = SimpleNamespace(s=0.0, monotonic=lambda: clock.s)
+    clock.sleep = lambda seconds: setattr(clock, "s", clock.s + seconds)
+    monkeypatch.setattr(node_service, "time", clock)
+    monkeypatch.setattr(node_service, "running_pid", lambda _: 1 + int(clock.s // killed_every_s))
+    monkeypatch.setattr(node_service, "touched_ms", lambda _: min(clock.s, reads_until_s) // 2)
+    monkeypatch.setattr(node_service, "answering_node", lambda: "pi" if clock.s >= answers_at_s else None)
+    manager = SimpleNamespace(is_running=lambda: True, log="the.log", last_lines=list)
+    try:
+        return node_service.wait_for_node(manager), round(clock.s)
+    except ServiceError as error:
+        return str(error), round(clock.s)
+
+
+def test_the_wait_lasts_as_long_as_the_node_makes_progress(monkeypatch, capsys):
+    assert waited(monkeypatch, reads_until_s=600, answers_at_s=700) == ("pi", 700)
+    assert capsys.readouterr().err.count("reading its journal") == 1
+
+
+@pytest.mark.parametrize("reads_until_s", [0, 300])
+def test_a_node_that_hangs_fails_after_the_limit(monkeypatch, reads_until_s):
+    error, took_s = waited(monkeypatch, reads_until_s=reads_until_s)
+    assert "made no progress for 120 s" in error
+    assert took_s == reads_until_s + 120
+
+
+def test_a_node_that_is_killed_while_it_reads_fails_although_it_is_restarted_at_once(monkeypatch):
+    error, took_s = waited(monkeypatch, reads_until_s=900, answers_at_s=900, killed_every_s=30)
+    assert ("ended at its start" in error, took_s) == (True, 30)
+
+
+# With this as `sitecustomize`, the service's node reads its journal for as long as the file `slow` exists.
+SLOW_JOURNAL = """
+import os, sys, time
+if "run" in sys.orig_argv:
+    from node.data.open_journal import RestoreProgress
+    report = RestoreProgress.__call__
+    def slowly(self, done, total):
+        while os.path.exists(os.path.expanduser("~/slow")):
+            report(self, done, total)
+            time.sleep(0.05)
+    RestoreProgress.__call__ = slowly
+"""
+
+
+@pytest.mark.heavy
+def test_commands_wait_for_a_node_that_reads_its_journal_and_advise_no_second_start(tmp_path):
+    user = User(tmp_path, "systemd")
+    user.configure(http=(port := free_port()))
+    (tmp_path / "sitecustomize.py").write_text(SLOW_JOURNAL)
+    user.environment["PYTHONPATH"] += f"{os.pathsep}{tmp_path}"
+    (tmp_path / "slow").touch()
+    node = ("--node", f"http://127.0.0.1:{port}")
+    waiting = []
+    try:
+        for verb in ("install", "start"):
+            command = user.command("service", verb)
+            waiting.append(
+                subprocess.Popen(
+                    command, env=user.environment, cwd=tmp_path, stderr=subprocess.PIPE, text=True
+                )
+            )
+            assert "reading its journal" in waiting[-1].stderr.readline()
+        for command in (["service", "status"], ["status", *node], ["doctor", *node], ["reload"], ["invite"]):
+            done = user.run(*command)
+            assert (done.code, "the service is starting" in done.out + done.err) == (3, True), command
+            assert not re.search("dayfly up|restart", done.out + done.err)
+        (tmp_path / "slow").unlink()
+        assert [process.wait(60) for process in waiting] == [0, 0]
+        assert user.service("stop").code == 0
+        assert "start one with: dayfly up" in user.run("status", *node).err
+    finally:
+        (tmp_path / "slow").unlink(missing_ok=True)
+        user.service("remove")
+        for process in waiting:
+            process.communicate()
