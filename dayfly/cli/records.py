@@ -18,7 +18,7 @@ from dayfly.cli.series.folding import READ_RECORDS_MAX, fold
 from dayfly.cli.series.plans import print_waiting
 from dayfly.cli.table import byte_size, print_table, time_span
 from node.client import Client, FileView, NodeRefused, Pause, ReceivedRecord
-from node.client.listing import listed
+from node.client.listing import ListQuery, listed
 from node.client.selection import Selection
 from node.process.terminal import EXIT_USAGE, end, json_escaper
 
@@ -74,8 +74,9 @@ def list_records(
     with its newest value, except in a search.
     """
     selection = Selection(prefixes or "")
+    query = ListQuery(selection, since or None, search or None)
     if waiting:
-        if since or search or last or first or files:
+        if query != ListQuery(selection) or last or first or files:
             end("--waiting works only with --prefix; leave out the other filters", EXIT_USAGE)
         _list_waiting(client, selection.prefixes, wants_json(as_json))
         return
@@ -84,16 +85,15 @@ def list_records(
     as_json = wants_json(as_json)
     # The other lines are the header, the hint below the table, and the next prompt.
     fitting = None if as_json or last or first else max(shutil.get_terminal_size().lines - 3, 1)
-    if not (as_json or files or search or first):
-        _list_folded(client, since, selection, last or fitting or 1, None if last else READ_RECORDS_MAX)
+    # Any further filter looks for single values, so a series is not folded into one row then.
+    if query == ListQuery(selection, query.since) and not (as_json or files or first):
+        _list_folded(client, query, last or fitting or 1, None if last else READ_RECORDS_MAX)
         return
     # One more than fits, to learn whether there are older ones.
     limit = fitting + 1 if fitting else last
     kind = FileView if files else ReceivedRecord
     what: Literal["records", "files"] = "files" if files else "records"
-    items: Iterator[tuple[bytes, Any]] = listed(
-        client, what, kind, selection, since=since, search=search, first=first, last=limit
-    )
+    items: Iterator[tuple[bytes, Any]] = listed(client, what, kind, query, first=first, last=limit)
     found = reversed([*items]) if limit else items
     if as_json:
         _print_json(line for line, _ in found)
@@ -135,21 +135,19 @@ def _list_waiting(client: Client, prefixes: tuple[str, ...], as_json: bool) -> N
     _print_json(map(msgspec.json.encode, rows.values()))
 
 
-def _list_folded(
-    client: Client, since: str | None, selection: Selection, rows_max: int, read_max: int | None
-) -> None:
+def _list_folded(client: Client, query: ListQuery, rows_max: int, read_max: int | None) -> None:
     # Most listings have no series, and need only the first request.
     limit = rows_max + 1
     while True:
-        items = listed(client, "records", ReceivedRecord, selection, since=since, last=limit)
+        items = listed(client, "records", ReceivedRecord, query, last=limit)
         records = [record for _, record in items]
         rows, more = fold(records, rows_max)
         if more or len(records) < limit or limit == read_max:
             break
         limit = limit * 16 if read_max is None else min(limit * 16, read_max)
     more |= len(records) == limit
-    for prefix in selection.prefixes:
-        if prefix and not since and not prefix.endswith("/"):
+    for prefix in query.selection.prefixes:
+        if prefix and not query.since and not prefix.endswith("/"):
             # The id of a value of `home/temp` need not begin with `home/t`.
             with suppress(NodeRefused):  # a node of an earlier release
                 named = islice(client.series(prefix=prefix), max(rows_max - len(rows), 0))
@@ -158,8 +156,8 @@ def _list_folded(
     _print_records([*rows.items()])
     if more and read_max:
         click.echo("There are older records. To see them, use --last N or --search TEXT.")
-    if since:
-        warn_of_missed_names(client, selection)
+    if query.since:
+        warn_of_missed_names(client, query.selection)
 
 
 def _print_records(rows: Sequence[tuple[str, ReceivedRecord]]) -> None:

@@ -15,7 +15,7 @@ from node.client.async_watch import AsyncValueWatch, AsyncWatch
 from node.client.cancellation import Cancellation, cancelled_by
 from node.client.client import Client
 from node.client.event_loop import in_loop, in_thread
-from node.client.listing import record_groups
+from node.client.listing import ListQuery, record_groups
 from node.client.progress import WatchState
 from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S
 from node.client.selection import Selection
@@ -118,7 +118,7 @@ class AsyncClient:
 
         If you leave the loop early, close the generator (`contextlib.aclosing`).
         """
-        groups = record_groups(self._client, since, Selection(prefix), search, last)
+        groups = record_groups(self._client, ListQuery(Selection(prefix), since, search), last)
         while (group := await in_thread(partial(next, groups, None))) is not None:
             for record in group:
                 yield record

@@ -18,7 +18,7 @@ from node.client.arguments import plain_text
 from node.client.base_client import BaseClient
 from node.client.encoding import record_path, wait_query
 from node.client.ids import LearnedPrefix
-from node.client.listing import listed, record_groups, record_pages
+from node.client.listing import ListQuery, listed, record_groups, record_pages
 from node.client.record_batches import RecordBatches, checked_strings
 from node.client.request import RESPONSE_TIMEOUT_S, NodeAddress, NodeResponse, node_url
 from node.client.selection import Selection, require_one_prefix
@@ -231,7 +231,7 @@ class Client(BaseClient):
             NodeRefused: the node refused the request.
             NodeUnreachable: no node answered.
         """
-        for group in record_groups(self, since, Selection(prefix), search, last):
+        for group in record_groups(self, ListQuery(Selection(prefix), since, search), last):
             yield from group
 
     def pages(
@@ -246,7 +246,7 @@ class Client(BaseClient):
 
         Unlike `list`, it raises NodeUnreachable if a later page comes from another node.
         """
-        yield from record_pages(self, since, Selection(prefix), search, last, stays=True)
+        yield from record_pages(self, ListQuery(Selection(prefix), since, search), last, stays=True)
 
     def get(self, id: str) -> ReceivedRecord | None:
         """Return the record with this id, or None if there is none or it was retracted.
@@ -555,7 +555,7 @@ class Client(BaseClient):
         """Return the files that have not expired, oldest first. Arguments and errors are those of `list`."""
         from node.schema.files import FileView  # slow import
 
-        items = listed(self, "files", FileView, Selection(prefix), since=since, search=search, last=last)
+        items = listed(self, "files", FileView, ListQuery(Selection(prefix), since, search), last=last)
         files = [file for _, file in items]
         return files if last is None else files[::-1]
 

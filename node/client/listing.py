@@ -38,21 +38,45 @@ class NodeChanged(NodeUnreachable):
     """A later page came from another node, which has received the records in another order."""
 
 
+class ListQuery(msgspec.Struct, frozen=True):
+    """The filters of a listing. A filter that is None is not sent.
+
+    A node ignores a parameter that it does not know. So a filter that an earlier release lacks must appear in
+    `is_exact` and `keeps` too.
+    """
+
+    selection: Selection
+    since: str | None = None
+    search: str | None = None
+
+    @property
+    def parameters(self) -> dict[str, object]:
+        return {"since": self.since, "prefix": self.selection.query, "search": self.search}
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether nodes of every release apply all filters, so that the client need not call `keeps`."""
+        return self.selection.is_exact
+
+    def keeps(self, item: _HasId) -> bool:
+        """Return whether an item passes the filters that its node may have ignored."""
+        return item.id.startswith(self.selection.prefixes)
+
+
 def record_pages(
-    client: BaseClient, since: str, selection: Selection, search: str, last: int | None, *, stays: bool
+    client: BaseClient, query: ListQuery, last: int | None, *, stays: bool
 ) -> Iterator[RecordPage]:
     """Yield the pages of one node, oldest first. Raises NodeChanged.
 
     Args:
         stays: wait for a node that falls silent, because the caller cannot continue on another.
     """
-    query = {"since": since, "search": search}
     if last is None:
-        yield from _pages(client, selection, query, "since", LISTING_LIMIT, stays)
+        yield from _pages(client, query, "since", LISTING_LIMIT, stays)
         return
     newest_first = list[RecordPage]()
     limit = min(last, LISTING_LIMIT)
-    for page in _pages(client, selection, {**query, "before": "now"}, "before", limit, stays):
+    for page in _pages(client, query, "before", limit, stays):
         newest_first.append(replace(page, records=page.records[:last][::-1]))
         last -= len(page.records)
         if last <= 0:
@@ -61,21 +85,22 @@ def record_pages(
 
 
 def _pages(
-    client: BaseClient, selection: Selection, query: dict[str, str], direction: str, limit: int, stays: bool
+    client: BaseClient, query: ListQuery, direction: Literal["since", "before"], limit: int, stays: bool
 ) -> Iterator[RecordPage]:
     """`direction` is the parameter that takes the cursor: `since` pages forwards, `before` backwards."""
+    cursor = {"before": "now"} if direction == "before" else {}
     has_begun = False
     while True:
-        path = with_query("/v1/records", {**query, "prefix": selection.query, "limit": limit})
+        path = with_query("/v1/records", {**query.parameters, **cursor, "limit": limit})
         with client.ask("GET", path) as response:
             page = response.decode(RecordPage)
         if page.reset and has_begun:
             raise NodeChanged("the node stopped answering in the middle of the listing; list again")
-        if not selection.is_exact:
+        if not query.is_exact:
             page = replace(
                 page,
-                records=[record for record in page.records if record.id.startswith(selection.prefixes)],
-                retracted=[id for id in page.retracted if id.startswith(selection.prefixes)],
+                records=[record for record in page.records if query.keeps(record)],
+                retracted=[id for id in page.retracted if id.startswith(query.selection.prefixes)],
             )
             limit = LISTING_LIMIT  # An earlier node may have many other records before the next selected one.
         yield page
@@ -83,31 +108,29 @@ def _pages(
             return
         # A cursor belongs to one node, so stay there even if an earlier one becomes ready.
         client = preferring(client, response.address, stays=stays)
-        query = {**query, direction: page.next}
+        cursor = {direction: page.next}
         has_begun = True
 
 
-def record_groups(
-    client: BaseClient, since: str, selection: Selection, search: str, last: int | None
-) -> Iterator[list[ReceivedRecord]]:
+def record_groups(client: BaseClient, query: ListQuery, last: int | None) -> Iterator[list[ReceivedRecord]]:
     """Yield the records of `Client.list` in groups. Only the step to the next group waits for a node."""
     yielded = set[str]()
     try:
-        for page in record_pages(client, since, selection, search, last, stays=False):
+        for page in record_pages(client, query, last, stays=False):
             yielded.update(record.id for record in page.records)
-            since = page.next  # It keeps the time for which a span such as `10m` stood.
+            query = replace(query, since=page.next)  # It keeps the time for which `10m` stood.
             yield page.records
         return
     except NodeChanged:
         pass
     if last is not None:  # With `last`, `record_pages` yields nothing until it has all pages.
-        items = listed(client, "records", ReceivedRecord, selection, since=since, search=search, last=last)
+        items = listed(client, "records", ReceivedRecord, query, last=last)
         yield [record for _, record in items][::-1]
         return
     from tempfile import SpooledTemporaryFile  # slow import
 
     with SpooledTemporaryFile(SPOOL_BYTES_MAX) as spool:
-        for line, record in listed(client, "records", ReceivedRecord, selection, since=since, search=search):
+        for line, record in listed(client, "records", ReceivedRecord, query):
             if record.id not in yielded:
                 spool.write(line + b"\n")
         spool.seek(0)
@@ -119,25 +142,21 @@ def listed(
     client: BaseClient,
     what: Literal["records", "files"],
     kind: type[_Item],
-    selection: Selection,
+    query: ListQuery,
     *,
-    since: str | None = None,
-    search: str | None = None,
     first: int | None = None,
     last: int | None = None,
 ) -> Iterator[tuple[bytes, _Item]]:
     """Yield each item and its line of JSON, from one response. See `ask_list` for the order."""
     count = first if last is None else last
-    query = {
-        "since": since,
-        "prefix": selection.query,
-        "search": search,
+    parameters = {
+        **query.parameters,
         "before": None if last is None else "now",
         # An earlier node would also count the items that are dropped here.
-        "limit": count if selection.is_exact else None,
+        "limit": count if query.is_exact else None,
     }
-    with client.ask("GET", with_query(f"/v1/{what}", query), accept=NDJSON) as response:
+    with client.ask("GET", with_query(f"/v1/{what}", parameters), accept=NDJSON) as response:
         items = response.items(kind)
-        if not selection.is_exact:
-            items = islice((each for each in items if each[1].id.startswith(selection.prefixes)), count)
+        if not query.is_exact:
+            items = islice((each for each in items if query.keeps(each[1])), count)
         yield from items
