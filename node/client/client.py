@@ -220,6 +220,9 @@ class Client(BaseClient):
     ) -> Iterator[ReceivedRecord]:
         """Yield the live records, in the order of their arrival at the node.
 
+        The list ends however many records are posted meanwhile. It has each record that the node had at the
+        call, or the winner of that record's conflict, and can have later records too.
+
         Args:
             since: where to begin: `all`, a time span (`10m` for the last ten minutes), a Unix time, or the
                 `cursor` of a record to get only the records after it.
@@ -244,7 +247,8 @@ class Client(BaseClient):
     ) -> Iterator[RecordPage]:
         """Yield the same records as `list`, in groups: one for each HTTP response.
 
-        Unlike `list`, it raises NodeUnreachable if a later page comes from another node.
+        Unlike `list`, it raises NodeUnreachable if a later page comes from another node. It also goes on
+        until it has caught up with the node, so it never ends if records come faster than you read them.
         """
         yield from record_pages(self, ListQuery(Selection(prefix), since, search), last, stays=True)
 

@@ -1,13 +1,19 @@
-"""`Client.pages`, and `Client.list`, which completes even if each of its requests reaches another node.
+"""`Client.pages`, and `Client.list`, which ends beside posts, and even if it reaches several nodes.
 
-A listing is read page by page, so that the first record comes at once. But a page's cursor is valid only on
-its own node. If another node answers, the rest is read as one response. That response is spooled before any
-of it is yielded, because a node cuts a reader that stalls.
+A listing is read page by page, so that the first record comes at once. In two cases, `list` reads the rest as
+one response, which the node ends at its newest record:
+
+- Another node answers. A page's cursor is valid only on its own node.
+- The pages have passed the record that was newest after the first page. Beside steady posts, they would never
+  end. But the rest is still needed: a conflict's winner arrives as a new record, and takes its loser away.
+
+That response is spooled before any of it is yielded, because a node cuts a reader that stalls.
 """
 
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import islice
-from typing import Literal, Protocol, TypeVar
+from typing import Literal, NamedTuple, Protocol, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -32,6 +38,13 @@ class _HasId(Protocol):
 
 
 _Item = TypeVar("_Item", bound=_HasId)
+
+
+class _Place(NamedTuple):
+    """The first two parts of a cursor, which is `BOOT.SEQ.TIME` (api/feeds/cursor.py)."""
+
+    boot: str
+    seq: int
 
 
 class NodeChanged(NodeUnreachable):
@@ -72,11 +85,11 @@ def record_pages(
         stays: wait for a node that falls silent, because the caller cannot continue on another.
     """
     if last is None:
-        yield from _pages(client, query, "since", LISTING_LIMIT, stays)
+        yield from (page for _, page in _pages(client, query, "since", LISTING_LIMIT, stays))
         return
     newest_first = list[RecordPage]()
     limit = min(last, LISTING_LIMIT)
-    for page in _pages(client, query, "before", limit, stays):
+    for _, page in _pages(client, query, "before", limit, stays):
         newest_first.append(replace(page, records=page.records[:last][::-1]))
         last -= len(page.records)
         if last <= 0:
@@ -86,8 +99,11 @@ def record_pages(
 
 def _pages(
     client: BaseClient, query: ListQuery, direction: Literal["since", "before"], limit: int, stays: bool
-) -> Iterator[RecordPage]:
-    """`direction` is the parameter that takes the cursor: `since` pages forwards, `before` backwards."""
+) -> Iterator[tuple[BaseClient, RecordPage]]:
+    """Yield a client that prefers the page's node, and the page.
+
+    `direction` is the parameter that takes the cursor: `since` pages forwards, `before` backwards.
+    """
     cursor = {"before": "now"} if direction == "before" else {}
     has_begun = False
     while True:
@@ -103,39 +119,57 @@ def _pages(
                 retracted=[id for id in page.retracted if id.startswith(query.selection.prefixes)],
             )
             limit = LISTING_LIMIT  # An earlier node may have many other records before the next selected one.
-        yield page
-        if not page.more:
-            return
         # A cursor belongs to one node, so stay there even if an earlier one becomes ready.
         client = preferring(client, response.address, stays=stays)
+        yield client, page
+        if not page.more:
+            return
         cursor = {direction: page.next}
         has_begun = True
 
 
 def record_groups(client: BaseClient, query: ListQuery, last: int | None) -> Iterator[list[ReceivedRecord]]:
     """Yield the records of `Client.list` in groups. Only the step to the next group waits for a node."""
+    if last is not None:
+        try:  # With `last`, `record_pages` yields nothing until it has all pages.
+            yield from (page.records for page in record_pages(client, query, last, stays=False))
+        except NodeChanged:
+            yield [record for _, record in listed(client, "records", ReceivedRecord, query, last=last)][::-1]
+        return
     yielded = set[str]()
-    try:
-        for page in record_pages(client, query, last, stays=False):
+    end: _Place | None = None
+    with suppress(NodeChanged):
+        for at_node, page in _pages(client, query, "since", LISTING_LIMIT, stays=False):
+            if not page.more:
+                yield page.records
+                return
+            end = end or _newest_place(at_node, query)
             yielded.update(record.id for record in page.records)
-            query = replace(query, since=page.next)  # It keeps the time for which `10m` stood.
             yield page.records
-        return
-    except NodeChanged:
-        pass
-    if last is not None:  # With `last`, `record_pages` yields nothing until it has all pages.
-        items = listed(client, "records", ReceivedRecord, query, last=last)
-        yield [record for _, record in items][::-1]
-        return
+            # The cursor keeps the time for which a span such as `10m` stood.
+            client, query, place = at_node, replace(query, since=page.next), _place(page.next)
+            if place.boot != end.boot or place.seq >= end.seq:
+                break
     from tempfile import SpooledTemporaryFile  # slow import
 
     with SpooledTemporaryFile(SPOOL_BYTES_MAX) as spool:
         for line, record in listed(client, "records", ReceivedRecord, query):
-            if record.id not in yielded:
+            # Another node begins the list again. The same node repeats an id only for a conflict's winner.
+            if record.id not in yielded or _place(record.cursor).boot == place.boot:
                 spool.write(line + b"\n")
         spool.seek(0)
         while lines := spool.readlines(GROUP_BYTES):
             yield [msgspec.json.decode(line, type=ReceivedRecord) for line in lines]
+
+
+def _newest_place(client: BaseClient, query: ListQuery) -> _Place:
+    _, page = next(_pages(client, replace(query, since="now"), "since", 1, stays=False))
+    return _place(page.next)
+
+
+def _place(cursor: str) -> _Place:
+    boot, seq, _ = cursor.split(".")
+    return _Place(boot, int(seq))
 
 
 def listed(
