@@ -34,7 +34,8 @@ class LoginBody(msgspec.Struct, frozen=True):
 class SessionView(msgspec.Struct, frozen=True):
     """Who the client is, and the prefixes of the ids that it may use; an empty prefix is everything. `kind`
     is empty without a session, and `ended` then says why its cookie no longer counts. An account may only
-    upload and watch videos. `named_tokens` is whether `dayfly token add` works on this node."""
+    upload and watch videos. `named_tokens` is whether `dayfly token add` works on this node. `remembered`
+    is whether the session began with `remember`."""
 
     kind: Literal["", "token", "account", "setting"]
     name: str
@@ -43,6 +44,7 @@ class SessionView(msgspec.Struct, frozen=True):
     retract: tuple[str, ...]
     named_tokens: bool
     ended: Literal["", "expired", "revoked"] = ""
+    remembered: bool = False
 
 
 _DECODER: Final = msgspec.json.Decoder(LoginBody)
@@ -133,7 +135,9 @@ def _without_session(sessions: Sessions) -> Grant:
 
 def _view(sessions: Sessions, grant: Grant, login: Login | None = None) -> SessionView:
     kind = login.kind if login else ""
-    return SessionView(kind, grant.name, grant.read, grant.post, grant.retract, sessions.table.has_table)
+    rights = grant.read, grant.post, grant.retract
+    remembered = login is not None and login.session.term is Term.REMEMBERED
+    return SessionView(kind, grant.name, *rights, sessions.table.has_table, remembered=remembered)
 
 
 def _with_cookie(sessions: Sessions, session: Session) -> dict[str, str]:

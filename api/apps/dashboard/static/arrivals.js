@@ -1,12 +1,13 @@
 // Passes on each record that was posted since the page opened, once. A restart of the node breaks the feed,
-// so the records of that time are fetched afterwards.
+// so the page then fetches the records again, as far back as it remembers which ones it has passed on. A
+// missed record can be that old, because it may have waited on a node that was cut off.
 
 import { ask } from "./ask.js";
 import { PRIORITIES, priorityName } from "./format.js";
 import { isValue } from "./series.js";
 import { PAGE } from "./session.js";
 
-/** A missed record can be older than the last one seen, if its link or its sender's clock is slow. */
+/** Even after a flood, the page looks back this far from the newest record: links and clocks can be slow. */
 const OVERLAP_MS = 5 * 60_000;
 /** How many records to remember for each priority. So a flood of ordinary ones displaces no urgent one. */
 const SEEN_MAX = 5000;
@@ -17,6 +18,8 @@ const TIMEOUT_MS = 30_000;
 export class Arrivals {
   openedAt = Date.now();
   newestStamp = 0;
+  /** The `newestStamp` at the feed's last gap. Records up to this time may come a second time. */
+  stampAtGap = 0;
   wasDown = false;
   /** @type {?number} The time from which records may be missing, until they have been fetched. */
   missedSince = null;
@@ -40,7 +43,11 @@ export class Arrivals {
 
   /** Call it when a subscription begins. `hasGap` is true unless it continues from a cursor. */
   subscribed(hasGap) {
-    if (hasGap && this.wasDown) this.missedSince ??= Math.max(this.#start(), this.newestStamp - OVERLAP_MS);
+    if (hasGap && this.wasDown) {
+      const forgotten = Math.max(...Object.values(this.seen).map((seen) => seen.forgotten));
+      this.missedSince ??= Math.max(this.#start(), Math.min(forgotten, this.newestStamp - OVERLAP_MS));
+      this.stampAtGap = this.newestStamp;
+    }
     if (this.missedSince === null) return;
     this.fetching.abort();
     this.fetching = new AbortController();
@@ -50,8 +57,10 @@ export class Arrivals {
   add(records) {
     const fresh = [];
     for (const record of records) {
-      const { stamps } = this.#seenLike(record);
+      const { stamps, forgotten } = this.#seenLike(record);
       if (!isValue(record) || record.time_stamp < this.#start() || stamps.has(record.digest)) continue;
+      // A node that restarted empty gets the forgotten records again, also later and over the feed.
+      if (record.time_stamp <= Math.min(forgotten, this.stampAtGap)) continue;
       stamps.set(record.digest, record.time_stamp);
       this.newestStamp = Math.min(Math.max(this.newestStamp, record.time_stamp), this.node.now());
       fresh.push(record);
@@ -64,7 +73,7 @@ export class Arrivals {
     while (!signal.aborted) {
       const page = await fetchPage(since, signal);
       if (page) {
-        this.add(page.records.filter((record) => record.time_stamp > this.#seenLike(record).forgotten));
+        this.add(page.records);
         if (page.isLast) {
           this.missedSince = null;
           return;

@@ -27,6 +27,10 @@ let sending = 0;
 let notice = "";
 /** @type {Promise<unknown>} */
 let asking = Promise.resolve();
+/** @type {((prefixes: string[], why: string) => Promise<unknown>) | null} */
+let tellOfLoss = null;
+/** @type {Promise<unknown>} */
+let toldOfLoss = Promise.resolve();
 
 export const may = (right, id) => session[right].some((prefix) => id.startsWith(prefix));
 export const readsEverything = () => session.kind !== "account" && may("read", "");
@@ -51,6 +55,14 @@ export function onSession(listener) {
   listener();
 }
 
+/**
+ * Call `listener` when the page loses the right to read some prefixes, except by its own Log out. The reload
+ * waits for the promise that it returns.
+ */
+export function onReadLost(listener) {
+  tellOfLoss = listener;
+}
+
 /** Resolves when the user has what the page needs, after a login if necessary. */
 export async function enter(isEnough = () => session.read.length > 0) {
   while (!(await load())) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
@@ -66,7 +78,9 @@ export async function enter(isEnough = () => session.read.length > 0) {
  */
 export async function checkSession() {
   if (sending || shownRead === null) return;
-  if ((await load()) && !sending && readKey() !== shownRead) location.reload();
+  if (!(await load())) return;
+  await toldOfLoss;
+  if (!sending && readKey() !== shownRead) location.reload();
 }
 
 /**
@@ -128,7 +142,10 @@ async function load() {
 
 function accept(view) {
   const isNew = JSON.stringify(view) !== JSON.stringify(session);
+  const couldRead = session?.read ?? [];
   [session, notice] = [view, ENDED[view.ended] ?? ""];
+  const lost = couldRead.filter((prefix) => session.kind === "account" || !may("read", prefix));
+  if (lost.length && tellOfLoss) toldOfLoss = tellOfLoss(lost, notice);
   if (isNew) for (const listener of listeners) listener();
 }
 
@@ -137,8 +154,10 @@ const readKey = () =>
 
 async function logOut() {
   const answer = await ask({ method: "DELETE" }).catch(() => null);
-  if (answer?.ok) location.reload();
-  else $("session-words").textContent = "The node did not answer, so you are still logged in.";
+  if (answer?.ok) {
+    tellOfLoss = null;
+    location.reload();
+  } else $("session-words").textContent = "The node did not answer, so you are still logged in.";
 }
 
 function showControls() {
