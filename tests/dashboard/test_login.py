@@ -112,9 +112,9 @@ def test_a_limited_token_posts_into_the_open_topic_or_not_at_all(node, tab):
         tab.open(address)
         shows(page, "#post-target", words)
         assert tab.post("astray") == "Nothing was posted."
-    tab.refusals = True
-    page.set_input_files("#files-input", {"name": "a.bin", "mimeType": "", "buffer": b"abc"})
-    shows(page, '.upload [data-kind="bad"]', "may not post")
+        tab.refusals = True
+        page.set_input_files("#files-input", {"name": "a.bin", "mimeType": "", "buffer": b"abc"})
+        shows(page, '.upload [data-kind="bad"]', "may not post")
     assert admin(node, "GET", "/v1/records?prefix=builds/")["records"] == []
 
 

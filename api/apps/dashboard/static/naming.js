@@ -1,7 +1,7 @@
 // The ids under which the page sends texts and files.
 
 import { currentView } from "./address.js";
-import { inReach, may, session } from "./session.js";
+import { may, session } from "./session.js";
 import { read } from "./tus.js";
 
 /** Browsers give no type to formats that they do not know. */
@@ -29,7 +29,6 @@ function prefixIn(topic) {
 
 /** Return the id of a file in a topic. If the token may not post there, the node refuses it. */
 export function placed(topic, name) {
-  if (!topic) return inReach(name);
   return may("post", topic + name) ? topic + name : prefixIn(topic) + name;
 }
 
