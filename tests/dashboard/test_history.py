@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 from storage import open_store
 from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
-from tests.processes import wait_until
+from tests.processes import cluster, wait_until
 from validator import Record, sign
 
 pytestmark = pytest.mark.heavy
@@ -45,6 +45,7 @@ def test_a_plot_has_gaps_and_tells_the_exact_time_of_a_peak(node, open_tab):
     page.click("#values li")
     peak = re.compile(f"-4.2 °C .*{clock(PEAK_MS)}")
     expect(page.get_by_role("button", name="Highest")).to_contain_text(peak)
+    expect(page.locator(".left-out:visible")).to_have_count(0)
     for plot in ("#values", "#history"):
         expect(page.locator(f"{plot} path").first).to_have_attribute("d", re.compile("^M[^M]+M[^M]+$"))
     area = page.get_by_role("slider")
@@ -78,7 +79,64 @@ def test_a_copied_link_leads_to_the_peak_or_to_the_record(node, open_tab):
     expect(page.locator(".readout")).to_contain_text(clock(PEAK_MS))
     page.keyboard.press("Escape")
     follow("Link")
-    expect(page.locator(".row .payload")).to_have_text(["four chairs"])
+    expect(page.locator("#record .payload")).to_have_text(["four chairs"])
+
+
+def test_a_link_shows_its_record_whole_until_it_is_gone(open_tab):
+    id, raw = "orders/7 & #8+%", "seven " * 5000 + "<img src=x>"
+    with single() as node:
+        node.post(raw, id)
+        node.post_batch(["its id begins with the other"] * 150, id)
+        tab = open_tab(node, width=390).open("/?search=seven")
+        page = tab.page
+        page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+        page.get_by_role("button", name="Link", exact=True).click()
+        wait_until(lambda: page.evaluate(READ_CLIPBOARD), "the link is copied")
+        page.goto(page.evaluate(READ_CLIPBOARD))
+        expect(page.get_by_role("dialog", name=id).locator(".payload")).to_have_text(raw)
+        assert violations(tab) == []
+        tab.refusals = True
+        node.ask("DELETE", f"/v1/records/{quote(id)}")
+        expect(page.locator("#record")).to_contain_text("was retracted")
+        expect(page.locator("#record .row")).to_have_count(0)
+        page.goto(f"{node.url}/#record=orders/7")
+        expect(page.locator("#record")).to_contain_text("no record with this id, or it has expired")
+        tab.close()
+
+
+def test_a_plot_says_what_it_leaves_out_and_claims_no_more(open_tab):
+    with cluster() as nodes:
+        nodes.constants["api.apps.series.plot.VALUES_MAX"] = 4
+        node = nodes.add(multicast=False).wait_ready()
+        for name, raws in {"solar": ("977 W", "3.4 kW", "2,600 W", "40 W"), "wind": "91234"}.items():
+            for raw in raws:
+                node.ask("PUT", f"/v1/series/{name}", raw)
+        tab = open_tab(node)
+        page = tab.page
+        for name, brief, words, highest in (
+            ("solar", "2 values", "leaves out 2 values", "977 W"),
+            ("wind", "the oldest values", "too many values for one plot", "4"),
+        ):
+            value = page.locator(f"#values [data-name={name}]")
+            value.scroll_into_view_if_needed()
+            expect(value).to_contain_text(f"Not plotted: {brief}")
+            value.click()
+            expect(page.locator("#history .left-out")).to_contain_text(words)
+            expect(page.get_by_role("button", name=f"Highest plotted {highest}")).to_be_visible()
+            assert violations(tab) == []
+            page.keyboard.press("Escape")
+        tab.close()
+
+
+def test_the_dialog_begins_with_the_current_value_unless_it_was_deleted(node, open_tab):
+    for raw in ("5 bar", "6 bar"):
+        node.ask("POST", "/pump/pressure", raw)
+    tab = open_tab(node).open("/#name=pump/pressure&at=1")
+    expect(tab.page.locator("#history .current")).to_have_text("6 bar")
+    tab.refusals = True
+    node.ask("DELETE", "/pump/pressure")
+    expect(tab.page.locator("#history")).to_contain_text("was deleted")
+    expect(tab.page.locator("#history .current")).to_be_empty()
 
 
 def test_the_values_come_in_pages_while_the_plot_is_loading(node, open_tab):

@@ -1,6 +1,7 @@
 """One row for a series, and the panel of values."""
 
 import re
+from datetime import UTC, datetime
 from urllib.parse import quote
 
 import pytest
@@ -9,6 +10,7 @@ from playwright.sync_api import expect
 from tests.api.apps.dashboard.sample_values import NUMBERS, TEXTS, values
 from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
+from tests.dashboard.tab import Tab
 
 pytestmark = pytest.mark.heavy
 
@@ -141,3 +143,33 @@ def test_a_notice_tells_its_trouble_and_no_sender_and_reading_it_adds_no_row(nod
     has(texts, ["after it", "broke"])
     has(tab.page.locator(".row.wrong .payload"), ["broke"])
     tab.close()
+
+
+def test_the_form_stays_above_the_plots(node, open_tab):
+    put(node, "backups/nightly", "no backup", "in=26h&back=back")
+    for n in range(16):
+        put(node, f"room/{n % 8}", str(n))
+    tab = open_tab(node)
+    expect(tab.page.locator("#values .plot").first).to_be_visible()
+    expect(tab.page.locator("#post-open")).to_be_in_viewport()
+    tab.close()
+
+
+def test_rows_and_plots_get_their_date_at_midnight(node, browser):
+    for raw in ("20", "21"):
+        put(node, "home/temp", raw)
+    zone_at_noon = f"Etc/GMT{datetime.now(UTC).hour - 12:+}"
+
+    def at_night(route):  # The page takes its time from the node.
+        body = route.fetch().json()
+        route.fulfill(json=body | {"wall_ms": body["wall_ms"] + 13 * 3_600_000})
+
+    with browser.new_context(timezone_id=zone_at_noon) as context:
+        tab = Tab(page := context.new_page(), node.url).open()
+        page.locator("#values").scroll_into_view_if_needed()
+        times = page.locator(".row time, #values .first")
+        has(times, [re.compile(r"^\d\d:\d\d:\d\d$")] * 2)
+        page.route("**/v1/node", at_night)
+        has(times, [re.compile(r"^\d+ \w+, \d\d:")] * 2)
+        page.unroute_all(behavior="ignoreErrors")
+    assert tab.troubles == []

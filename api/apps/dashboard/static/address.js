@@ -1,6 +1,6 @@
-// The page's address says what it shows: `/?prefix=home/&search=open` filters the records, and `#name=NAME`
-// or `#check=NAME` opens a dialog above them. The path is always `/`, because any other could be a topic.
-// After a name, `&at=TIME` picks one of its values, by Unix milliseconds.
+// The page's address says what it shows: `/?prefix=home/&search=open` filters the records, and `#name=NAME`,
+// `#check=NAME` or `#record=ID` opens a dialog above them. The path is always `/`, because any other could be
+// a topic. After a name, `&at=TIME` picks one of its values, by Unix milliseconds.
 
 const listeners = [];
 
@@ -14,11 +14,12 @@ export function currentView() {
     name: fragment.get("name") ?? "",
     at: /^\d{1,15}$/.exec(fragment.get("at") ?? "")?.[0] ?? "",
     check: fragment.get("check") ?? "",
+    record: fragment.get("record") ?? "",
   };
 }
 
-export function addressOf({ prefix = "", search = "", name = "", at = "", check = "" }) {
-  return `/${encoded("?", { prefix, search })}${fragmentOf({ name, at: name && at, check })}`;
+export function addressOf({ prefix = "", search = "", name = "", at = "", check = "", record = "" }) {
+  return `/${encoded("?", { prefix, search })}${fragmentOf({ name, at: name && at, check, record })}`;
 }
 
 /** Return a relative link to a dialog. It keeps the filter of the records. */

@@ -2,6 +2,8 @@ import { sentence } from "./job.js";
 import { PAGE, checkSession } from "./session.js";
 
 const TIMEOUT_MS = 5000;
+/** A response of 1 MiB needs over two minutes at 64 kbit/s. */
+export const LARGE_TIMEOUT_MS = 180_000;
 
 /** GET JSON from the node. Throws on an error status, and if the node is silent. */
 export async function ask(path, timeoutMs = TIMEOUT_MS) {

@@ -1,7 +1,7 @@
 // The large plot of a name: axes, the extremes with their times, and a cursor that reads off values.
 
 import { element } from "./dom.js";
-import { clock } from "./format.js";
+import { clock, plural } from "./format.js";
 import { put } from "./list.js";
 import { Curve, make, withUnit } from "./plot.js";
 
@@ -21,8 +21,9 @@ export class Chart {
   /** @type {?import("./plot.js").Reading} */
   chosen = null;
   unit = "";
-  highest = extremeButton("Highest");
-  lowest = extremeButton("Lowest");
+  leftOut = make("p", "left-out warning");
+  highest = extremeButton();
+  lowest = extremeButton();
   readout = make("p", "readout", HINT);
   valueAxis = make("div", "value-axis");
   timeAxis = make("div", "time-axis");
@@ -41,7 +42,7 @@ export class Chart {
     if (startAt) this.chosen = { time: startAt, value: NaN };
     this.pick = () => onPick(this.readings[this.#index()].time);
     this.area.addEventListener("click", this.pick);
-    const head = make("div", "extremes", this.highest, this.lowest, this.readout);
+    const head = make("div", "extremes", this.leftOut, this.highest, this.lowest, this.readout);
     this.element = make("div", "chart", head, this.valueAxis, this.area, this.timeAxis);
     this.element.hidden = true;
     this.valueAxis.ariaHidden = this.timeAxis.ariaHidden = "true";
@@ -52,8 +53,8 @@ export class Chart {
     new ResizeObserver(() => this.#drawTimeAxis()).observe(this.area);
   }
 
-  /** @param {import("./plot.js").Point[]} points oldest first */
-  draw(points, unit) {
+  /** @param {import("./plot.js").PlotView} plot */
+  draw({ points, unit = "", left_out: leftOut = 0, more = false }) {
     this.element.hidden = points.length < 2;
     if (this.element.hidden) return;
     const low = Math.min(...points.map((point) => point.low));
@@ -64,8 +65,11 @@ export class Chart {
     this.valueAxis.replaceChildren(...ticks.map((tick) => make("span", "", withUnit(tick, unit))));
     this.grid.replaceChildren(...ticks.map(() => make("i", "")));
     this.#drawTimeAxis();
-    this.#showExtreme(this.highest, high);
-    this.#showExtreme(this.lowest, low);
+    const isWhole = !leftOut && !more;
+    this.leftOut.hidden = isWhole;
+    put(this.leftOut, leftOutWords(leftOut, unit, more && clock(points[0].first_at, this.now())));
+    this.#showExtreme(this.highest, isWhole ? "Highest" : "Highest plotted", high);
+    this.#showExtreme(this.lowest, isWhole ? "Lowest" : "Lowest plotted", low);
     const { chosen } = this;
     const distance = ({ time, value }) =>
       Math.abs(time - (chosen?.time ?? 0)) + Number(value !== chosen?.value);
@@ -83,8 +87,9 @@ export class Chart {
     this.timeAxis.replaceChildren(...labels);
   }
 
-  #showExtreme(button, value) {
+  #showExtreme(button, label, value) {
     const reading = closest(this.readings, (each) => Math.abs(each.value - value));
+    put(button.querySelector("span"), label);
     put(button.querySelector("strong"), withUnit(value, this.unit));
     put(button.querySelector("time"), clock(reading.time, this.now()));
     button.onclick = () => {
@@ -142,8 +147,20 @@ export class Chart {
   }
 }
 
-function extremeButton(label) {
-  return make("button", "quiet", make("span", "", label), " ", make("strong", ""), " ", make("time", ""));
+/** Say what the plot lacks. `start` is the time of its first value, if the series has older ones. */
+function leftOutWords(leftOut, unit, start) {
+  const shown = `unambiguous numbers ${unit ? `in ${unit}` : "without a unit"}`;
+  return [
+    leftOut &&
+      `The plot leaves out ${plural(leftOut, "value")}, which may look like a gap. It shows only ${shown}.`,
+    start && `This name has too many values for one plot. Those before ${start} are left out.`,
+  ]
+    .filter(Boolean)
+    .join(" ");
+}
+
+function extremeButton() {
+  return make("button", "quiet", make("span", ""), " ", make("strong", ""), " ", make("time", ""));
 }
 
 /** Return the first of the items with the least distance. */

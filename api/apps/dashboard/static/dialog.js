@@ -12,7 +12,7 @@ const EXTRA_PAUSE_MS_MAX = 60_000;
 /**
  * Add such a dialog to the page.
  * @param {string} id
- * @param {"name" | "check"} part the part of the address that has the subject
+ * @param {"name" | "check" | "record"} part the part of the address that has the subject
  * @param {(subject: string, closed: AbortSignal) => HTMLElement[]} contentOf called each time that it opens
  */
 export function addDialog(id, part, contentOf) {

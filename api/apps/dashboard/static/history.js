@@ -1,7 +1,8 @@
-// The dialog that shows the day of one name: a plot if it has numbers, and its values, a page at a time.
+// The dialog that shows the day of one name: its current value, a plot if it has numbers, and its values, a
+// page at a time.
 
 import { currentView, fragmentOf, noteInAddress } from "./address.js";
-import { askAbout } from "./ask.js";
+import { LARGE_TIMEOUT_MS, askAbout } from "./ask.js";
 import { Chart } from "./chart.js";
 import { addDialog, keepLoading } from "./dialog.js";
 import { element, hasSelection } from "./dom.js";
@@ -17,8 +18,6 @@ const PLOT_POINTS = 800;
 const PLOT_PAUSE_FACTOR = 20;
 /** With this pause, the list leaves most of a thin link to the alerts. */
 const PAGE_PAUSE_FACTOR = 3;
-/** A page of 1 MiB needs over two minutes at 64 kbit/s. */
-const TIMEOUT_MS = 180_000;
 /** A longer text is cut, and links to its record. */
 const TEXT_CHARS = 400;
 
@@ -38,7 +37,12 @@ class NameHistory {
   drawn = "";
   hasNumbers = false;
   plotState = "Loading the plot …";
-  latest = make("p", "muted", "Loading …");
+  /** Why the current value and the page are missing. Often the reason is the same, so only one is shown. */
+  troubles = { current: "", page: "" };
+  currentDigest = "";
+  current = make("p", "current");
+  age = make("p", "muted", "Loading …");
+  range = make("p", "range muted");
   trouble = element("p", { className: "warning", role: "status" });
   plotNote = element("p", { className: "plot-note", role: "status", hidden: true });
   rows = element("tbody");
@@ -70,8 +74,9 @@ class NameHistory {
       element("tr", {}, element("th", {}, `Time (${zoneName()})`), element("th", {}, "Value")),
     );
     this.table = element("table", { tabIndex: -1, ariaLabel: "Values, newest first" }, head, this.rows);
-    this.list = element("div", { hidden: true }, this.table, this.pager);
-    this.parts = [this.latest, this.trouble, this.plotNote, this.chart.element, this.list];
+    this.list = element("div", { hidden: true }, this.range, this.table, this.pager);
+    this.parts = [this.current, this.age, this.trouble, this.plotNote, this.chart.element, this.list];
+    keepLoading(() => this.#loadCurrent(), closed, PAGE_PAUSE_FACTOR);
     keepLoading(() => hasSelection(this.rows) || this.#loadPage(), closed, PAGE_PAUSE_FACTOR);
     keepLoading(() => this.#loadPlot(), closed, PLOT_PAUSE_FACTOR);
   }
@@ -85,16 +90,32 @@ class NameHistory {
     this.table.scrollIntoView();
   }
 
+  /** The list's first value may not be the current one: a delete over ntfy's route leaves the history. */
+  async #loadCurrent() {
+    const { body, trouble } = await askAbout("series", this.name, {}, LARGE_TIMEOUT_MS);
+    this.#showTrouble({ current: trouble });
+    put(this.age, body ? `Current value, ${age(this.now() - body.time_stamp)}` : "");
+    if (body?.digest === this.currentDigest) return;
+    this.currentDigest = body?.digest ?? "";
+    const number = body && numberIn(body);
+    this.current.classList.toggle("number", Boolean(number));
+    this.current.replaceChildren(...(number ? [number.shown] : body ? titledContentOf(body) : []));
+  }
+
+  #showTrouble(change) {
+    const { current, page } = Object.assign(this.troubles, change);
+    put(this.trouble, visible(page || current));
+  }
+
   async #loadPage() {
     const before = this.cursors.at(-1);
     const query = { history: 1, limit: PAGE_VALUES, ...(before && { before }) };
-    const { body, trouble } = await askAbout("series", this.name, query, TIMEOUT_MS);
+    const { body, trouble } = await askAbout("series", this.name, query, LARGE_TIMEOUT_MS);
     if (before !== this.cursors.at(-1)) return;
     const values = body?.records ?? [];
-    put(this.trouble, visible(trouble));
-    if (!values.length) put(this.latest, body ? "No values are left from that time." : "");
-    else if (before) put(this.latest, `Values up to ${clock(values[0].time_stamp, this.now())}`);
-    else put(this.latest, `Last value ${age(this.now() - values[0].time_stamp)}`);
+    this.#showTrouble({ page: trouble });
+    if (!values.length) put(this.range, "No values are left from that time.");
+    else put(this.range, before ? `Values up to ${clock(values[0].time_stamp, this.now())}` : "");
     this.next = body?.next ?? "";
     this.list.hidden = !body;
     this.pager.hidden = !before && !this.next;
@@ -110,10 +131,10 @@ class NameHistory {
   }
 
   async #loadPlot() {
-    const { body, trouble } = await askAbout("plots", this.name, { points: PLOT_POINTS }, TIMEOUT_MS);
+    const { body, trouble } = await askAbout("plots", this.name, { points: PLOT_POINTS }, LARGE_TIMEOUT_MS);
     this.plotState = trouble && `The plot could not be loaded. ${trouble}`;
     this.#showPlotState();
-    this.chart.draw(body?.points ?? [], body?.unit ?? "");
+    this.chart.draw(body ?? { points: [] });
   }
 
   #showPlotState() {
@@ -132,10 +153,13 @@ function zoneName() {
 }
 
 function rowOf(record, now) {
-  const title = record.attributes?.title;
-  const value = element("td", {}, ...contentOf(record));
-  if (title) value.prepend(element("strong", {}, visible(title)), "\n");
+  const value = element("td", {}, ...titledContentOf(record));
   return element("tr", {}, element("td", {}, clock(record.time_stamp, now)), value);
+}
+
+function titledContentOf(record) {
+  const title = record.attributes?.title;
+  return [...(title ? [element("strong", {}, visible(title)), "\n"] : []), ...contentOf(record)];
 }
 
 function contentOf(record) {
@@ -145,6 +169,5 @@ function contentOf(record) {
     return [element("a", { href: filePath(id), download: "" }, visible(file.name)), ` · ${bytes(file.size)}`];
   const text = payload(raw.slice(0, TEXT_CHARS), "auto", { indents: false });
   if (raw.length <= TEXT_CHARS) return [text];
-  const href = `/v1/records/${encodeURIComponent(id)}`;
-  return [`${text} … `, element("a", { href, target: "_blank" }, "Open the whole record")];
+  return [`${text} … `, element("a", { href: fragmentOf({ record: id }) }, "Open the whole record")];
 }

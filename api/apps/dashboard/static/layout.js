@@ -45,7 +45,7 @@ function forCluster(isWide, hasThreeColumns, hasDown) {
 
 function forChecks(isWide) {
   const watched = ["steps", "checks"];
-  const side = ["values", "later", "account", "posting", "files", "videos", "cluster", "propagation"];
+  const side = ["account", "posting", "values", "later", "files", "videos", "cluster", "propagation"];
   if (isWide) side.unshift("machines", "destinations");
   else watched.push("machines", "destinations");
   return { watched, side };

@@ -18,6 +18,7 @@ import { start as startOverview } from "./overview.js";
 import { offerPhone } from "./phone.js";
 import { PostForm } from "./post.js";
 import { Propagation } from "./propagation.js";
+import { start as startRecord } from "./record.js";
 import { checkSession, enter, onSession, readsEverything, session } from "./session.js";
 import { Status } from "./status.js";
 import { Steps } from "./steps.js";
@@ -84,7 +85,8 @@ acceptFiles();
 offerPhone($("connect-phone"));
 
 await status.refresh();
-if (mayRead) for (const start of [startOverview, startValues, startHistory, startElsewhere]) start(status);
+if (mayRead)
+  for (const start of [startOverview, startValues, startHistory, startRecord, startElsewhere]) start(status);
 post.preview();
 const listener = {
   up: () => status.connection(true),

@@ -1,6 +1,7 @@
 // Which texts are numbers, the curve of a series of them, and its small plot.
 
-import { clock } from "./format.js";
+import { clock, plural } from "./format.js";
+import { put } from "./list.js";
 
 // These mirror node/apps/values/number.py, which explains them.
 const SPACE = String.raw`[ \t\r\n\u00a0\u202f\ufeff]{0,8}`;
@@ -34,6 +35,10 @@ export const withUnit = (number, unit) =>
 /**
  * A span of time, as `/v1/plots` sends it.
  * @typedef {Record<"first_at" | "time_stamp" | "low" | "low_at" | "high" | "high_at", number>} Point
+ */
+/**
+ * A response of `/v1/plots`. The oldest point comes first.
+ * @typedef {{points: Point[], unit?: string, left_out?: number, more?: boolean}} PlotView
  */
 
 /** A silence is a gap if it exceeds all of these: usual intervals, a share of the plot's width, and a time. */
@@ -110,12 +115,13 @@ export class Plot {
   constructor() {
     this.curve = new Curve();
     this.labels = ["high", "low", "first", "last"].map((name) => make("span", name));
-    this.element = make("div", "plot", this.curve.element, ...this.labels);
+    this.leftOut = make("p", "left-out warning");
+    this.element = make("div", "plot", this.curve.element, ...this.labels, this.leftOut);
     Object.assign(this.element, { role: "img", hidden: true });
   }
 
-  /** @param {Point[]} points oldest first */
-  draw(points, unit, now) {
+  /** @param {PlotView} plot */
+  draw({ points, unit = "", left_out: leftOut = 0, more = false }, now) {
     this.element.hidden = points.length < 2;
     if (this.element.hidden) return;
     const [low, high] = [
@@ -126,8 +132,11 @@ export class Plot {
     const { first, last } = this.curve;
     const time = (ms) => (last - first < 600_000 ? clock(ms, now) : clock(ms, now).slice(0, -":00".length));
     const texts = [withUnit(high, unit), withUnit(low, unit), time(first), time(last)];
-    this.labels.forEach((label, at) => (label.textContent = texts[at]));
+    this.labels.forEach((label, at) => put(label, texts[at]));
+    const lacks = [leftOut && plural(leftOut, "value"), more && "the oldest values"].filter(Boolean);
+    put(this.leftOut, lacks.length ? `Not plotted: ${lacks.join(", and ")}` : "");
     this.element.classList.toggle("flat", high === low);
     this.element.ariaLabel = `${high === low ? "Always" : `${texts[1]} to`} ${texts[0]}, from ${texts[2]} to ${texts[3]}`;
+    if (lacks.length) this.element.ariaLabel += `. ${this.leftOut.textContent}`;
   }
 }

@@ -8,6 +8,7 @@ import { emojiOf, plainTags } from "./emoji.js";
 import { fileView, linkView, manifestIn } from "./file.js";
 import { bytes, clock, duration, measured, priorityName, visible } from "./format.js";
 import { linkToName } from "./history.js";
+import { put } from "./list.js";
 import { numberIn } from "./plot.js";
 import { retract } from "./retract.js";
 import { offers } from "./session.js";
@@ -35,11 +36,12 @@ export class RowView {
     this.element = $("row").content.firstElementChild.cloneNode(true);
     this.element.view = this;
     const part = (name) => this.element.querySelector(name);
+    this.time = part("time");
     this.left = part(".left");
     this.bar = part(".life i");
     this.text = part(".payload");
     part(".retract").addEventListener("click", () => retract(this.record.id));
-    copies(part(".link"), () => location.origin + addressOf(viewOf(this.record)));
+    copies(part(".link"), () => location.origin + addressOf({ record: this.record.id }));
     copies(part(".copy"), () => textToCopy(this.record, this.file));
     part(".more button").addEventListener("click", () => {
       this.open = !this.open;
@@ -69,8 +71,7 @@ export class RowView {
     // Any node may send a notice or a message for later, so its source says nothing about the machine that it
     // concerns.
     this.source = record.attributes.planned || tags.some((tag) => NOTICE_TAGS.has(tag)) ? "" : record.source;
-    part("time").dateTime = new Date(record.time_stamp).toISOString();
-    part("time").textContent = clock(record.time_stamp, now);
+    this.time.dateTime = new Date(record.time_stamp).toISOString();
     this.sender();
     part(".arrived").textContent =
       entry.ageMs === null ? "" : `${this.source ? " · " : ""}arrived after ${measured(entry.ageMs)}`;
@@ -143,23 +144,20 @@ export class RowView {
     if (!excerpt.hidden) search.mark(excerpt);
   }
 
-  /** Set the bar to the time that the record has left `ms` after `now`; the style sheet animates it. */
+  /**
+   * Write the record's times, and set the bar to the time that it has left `ms` after `now`; the style sheet
+   * animates it.
+   */
   drain(now, ms) {
     const { time_stamp, expires_at } = this.record;
     const left = Math.max(0, (expires_at - now - ms) / (expires_at - time_stamp));
-    const text = `${duration(expires_at - now)} left`;
-    if (this.left.textContent !== text) this.left.textContent = text;
+    put(this.time, clock(time_stamp, now)); // At midnight, the time gets its date.
+    put(this.left, `${duration(expires_at - now)} left`);
     if (Math.abs(left - (this.drawn ?? -1)) < 0.001) return; // less than a pixel
     this.drawn = left;
     this.bar.style.transform = `scaleX(${left.toFixed(4)})`;
     this.element.classList.toggle("late", left < LATE);
   }
-}
-
-/** Return the view that shows a record. The list would show only the newest value of a name. */
-function viewOf(record) {
-  if (record.attributes.series) return { name: nameOf(record), at: String(record.time_stamp) };
-  return { prefix: record.id };
 }
 
 /** Make the elements that show the trouble, the priority, the title and the tags of a record. */

@@ -110,6 +110,8 @@ class Value {
   plotted = { points: [], unit: "", version: "", at: -Infinity };
   /** @type {?import("./plot.js").Point} */
   tail = null;
+  /** The day of the month on which the plot was drawn. At midnight, its times get their date. */
+  drawnOn = 0;
   latest = { time_stamp: 0, value: 0, unit: "", count: 0, version: "" };
   plot = new Plot();
   age = make("span", "age");
@@ -148,6 +150,7 @@ class Value {
   /** Call it often while the value is on the screen. */
   async tick() {
     this.#age();
+    if (this.drawnOn !== new Date(this.node.now()).getDate()) this.#draw();
     const { count, version } = this.latest;
     if (
       this.asking ||
@@ -159,8 +162,8 @@ class Value {
     this.asking = true;
     try {
       const path = `/v1/plots/${encodeURIComponent(this.name)}?points=${PLOT_POINTS}`;
-      const { points, unit = "" } = await ask(path, PLOT_TIMEOUT_MS);
-      Object.assign(this, { plotted: { points, unit, version, at: performance.now() }, tail: null });
+      const plot = await ask(path, PLOT_TIMEOUT_MS);
+      Object.assign(this, { plotted: { unit: "", ...plot, version, at: performance.now() }, tail: null });
       this.#draw();
     } catch {
       /* the header says if the node is gone */
@@ -186,6 +189,7 @@ class Value {
       if (value > this.tail.high) Object.assign(this.tail, { high: value, high_at: time_stamp });
       points.push(this.tail);
     }
-    this.plot.draw(points, unit, this.node.now());
+    this.plot.draw({ ...this.plotted, points, unit }, this.node.now());
+    this.drawnOn = new Date(this.node.now()).getDate();
   }
 }
