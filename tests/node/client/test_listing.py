@@ -4,9 +4,8 @@ from itertools import islice
 
 import pytest
 
-from cluster.protocol.messages import WireRecord
 from dayfly import AsyncClient, Client
-from tests.api.live import live, make_node, post
+from tests.processes import cluster, free_port, wait_until
 
 
 @pytest.fixture(autouse=True)
@@ -28,22 +27,21 @@ def test_a_list_ends_although_its_loop_posts(shared_node, count, posts):
     assert len(set(ids)) == len(ids) < 100
 
 
-@pytest.mark.parametrize(("id", "texts"), [("1", ["loser", "winner"]), ("8", ["winner"])])
-async def test_a_conflict_during_a_list_leaves_its_winner_in_it(id, texts):
-    """The winner arrives behind so many later posts that no page reaches it."""
-    other = make_node()
-    winner = post(other, "winner", id)
-    other.close()
-    earlier = WireRecord(id, winner.raw, winner.signature, winner.time_stamp - 1000)
-    async with live() as it, AsyncClient(f"127.0.0.1:{it.server.port}") as client:
-        for number in range(10):
-            post(it.node, "loser", str(number))
-        found = []
-        async for record in client.list():
-            if not found:
-                for _ in range(20):
-                    post(it.node, "later")
-                assert it.node.admission.admit([earlier], "", winner.time_stamp).stored
-            found.append(record)
-    assert [record.raw for record in found if record.id == id] == texts
-    assert {record.id for record in found} >= {str(number) for number in range(10)}
+async def test_a_conflict_during_a_list_leaves_its_winner_in_it():
+    """The winners arrive behind so many later posts that no page reaches them."""
+    with cluster() as c:
+        peers = [f"127.0.0.1:{free_port()}" for _ in range(2)]
+        first, second = (c.add("--peer", peer, multicast=False) for peer in peers)
+        for id in ("a/1", "a/8"):
+            first.wait_ready().post("winner", id)
+        second.wait_ready().post_batch(["loser"] * 10, "a/")
+        async with AsyncClient(second.url) as client:
+            records = client.list()
+            found = [await anext(records)]
+            second.post_batch(["later"] * 20, "b/")
+            c.add("--join", peers[0], "--join", peers[1], multicast=False)
+            wait_until(lambda: [r["raw"] for r in second.listing()].count("winner") == 2, "the winners")
+            found += [record async for record in records]
+    assert [record.raw for record in found if record.id == "a/1"] == ["loser", "winner"]
+    assert [record.raw for record in found if record.id == "a/8"] == ["winner"]
+    assert {record.id for record in found} >= {f"a/{number}" for number in range(10)}
