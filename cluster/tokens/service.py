@@ -1,6 +1,6 @@
 """`node.tokens`: look up, add and revoke named tokens. It drives the engine's `Exchange`."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 
 from cluster.config import ClusterConfig
@@ -56,7 +56,8 @@ class Tokens(TableService[Entry]):
         self._guard = guard
         self.has_table = bool(config.keys)
         self._local: dict[bytes, Entry] = {}
-        engine.token_table.local = self._local
+        self._entries = engine.token_table  # It is `_table`, with the methods that only tokens have.
+        self._entries.local = self._local
         self._anonymous: Sequence[Entry] | None = None
         self._listeners: list[Callable[[Sequence[Entry]], None]] = []
 
@@ -107,7 +108,7 @@ class Tokens(TableService[Entry]):
         """Replace the entries that hold on this node only. They need no cluster key."""
         local = {entry.key: entry for entry in entries}
         before = [entry for key in {**self._local, **local} if (entry := self.get(key))]
-        self._engine.token_table.local = self._local = local
+        self._entries.local = self._local = local
         self._tell([entry for entry in before if self.get(entry.key) != entry])
 
     async def add(self, entry: Entry) -> Confirmation:
@@ -117,12 +118,14 @@ class Tokens(TableService[Entry]):
         held = self._table.get(entry.key)
         if held is not None and held != entry:
             raise TableError(f"this token is already in the table, as {held.name!r}; make a new one")
-        if held is None and len(self._table) >= ENTRIES_MAX:
+        if held is None and self._entries.is_full(entry.created_ms, ENTRIES_MAX):
             raise TableFullError(
                 f"the table has {ENTRIES_MAX:,} tokens, revoked ones included, and takes no more; "
-                "list further ones in a --tokens-file"
+                "a token with --expires makes room a day after its end, and a --tokens-file needs none"
             )
         self._feed(io.ChangeTable(TOKENS_FEATURE, [entry]))
+        if self._table.get(entry.key) is None:
+            raise TableError("by the dates of the other tokens, this one expired long ago; check the clocks")
         return await self._confirm_keys([entry.key], revoked=False, count=1)
 
     async def named_in_table(self, name: str) -> list[Entry]:
@@ -131,23 +134,25 @@ class Tokens(TableService[Entry]):
         await self._wait_until_ready()
         return [entry for entry in self._table if entry.name == name and not entry.revoked]
 
-    async def revoke(self, name: str) -> Confirmation:
-        """Revoke all entries of this name. Repeating it asks for confirmations again. Raises TableError."""
+    async def revoke(self, *names: str) -> Confirmation:
+        """Revoke all entries of these names. Repeating it asks for confirmations again. Raises TableError."""
         self._require_table()
-        count = self._revoke_known(name)
+        wanted = set(names)
+        count = self._revoke_known(wanted)
         await self._wait_until_ready()
-        count += self._revoke_known(name)  # those that peers have brought meanwhile
-        keys = [entry.key for entry in self._table if entry.name == name and entry.revoked]
+        count += self._revoke_known(wanted)  # those that peers have brought meanwhile
+        revoked = [entry for entry in self._table if entry.name in wanted and entry.revoked]
+        # A node that has dropped an entry could never confirm it.
+        keys = [entry.key for entry in revoked if not self._entries.may_drop(entry)]
         return await self._confirm_keys(keys, revoked=True, count=count)
 
-    def _revoke_known(self, name: str) -> int:
-        shared = [
-            replace(e, revoked=True, password_hash="")
-            for e in self._table
-            if e.name == name and not e.revoked
-        ]
+    def _revoke_known(self, names: Collection[str]) -> int:
+        def is_wanted(entry: Entry) -> bool:
+            return entry.name in names and not entry.revoked
+
+        shared = [replace(e, revoked=True, password_hash="") for e in self._table if is_wanted(e)]
         # Of a local entry, peers learn only what they need to refuse it.
-        local = [Entry(e.key, name, revoked=True) for e in self.named(name) if e.key in self._local]
+        local = [Entry(e.key, e.name, revoked=True) for e in self._select(is_wanted) if e.key in self._local]
         self._feed(io.ChangeTable(TOKENS_FEATURE, shared + local))
         return len({entry.key for entry in shared + local})
 
@@ -180,8 +185,7 @@ class Tokens(TableService[Entry]):
         """Revoke, and save the table as that of `next_keys` too. Blocks, so that no peer can add an entry
         before the caller has switched to those keys.
         """
-        for name in names:
-            self._revoke_known(name)
+        self._revoke_known(set(names))
         self.save_for_keys(next_keys)
 
     def _changed(self, effect: io.TableChanged) -> None:

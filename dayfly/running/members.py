@@ -9,7 +9,7 @@ import json
 import os
 import re
 import secrets
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -108,7 +108,8 @@ class Members:
         if request.dry_run:
             dropped, left = map(sorted, split_names(self._node.cluster.registry.table, kept.rules))
             revoked = self._names_besides(kept.tokens)
-            return RekeyView("", revoked, staying, dropped_rules=dropped, kept_rules=left)
+            expired = self._expired(revoked)
+            return RekeyView("", revoked, staying, dropped_rules=dropped, kept_rules=left, expired=expired)
         self._signing_keys()  # fail before the key has changed
         key = ClusterKey(secrets.token_bytes(SECRET_BYTES))
         view = await self._change_key(path, [key], kept, removed)
@@ -177,6 +178,7 @@ class Members:
         if any(node.tokens.is_local(entry.key) for entry in node.tokens.entries()):
             secrets_left.append("tokens_file")
         view = RekeyView(cluster.security.fingerprint, sorted(set(revoked)), unchanged=secrets_left)
+        view.expired = self._expired(revoked)
         view.dropped_rules = sorted(dropped)
         view.old_disks = sorted(cluster.registry.machines.old_disks().values())
         view.kept_rules = sorted(split_names(cluster.registry.table, kept.rules)[1])
@@ -222,15 +224,14 @@ class Members:
         """A name must be unambiguous, since the removed machine can revoke a token and reuse its name."""
         kept = _Kept(set(), set())
         known = rule_names(self._node.cluster.registry.table)
+        shared = self._shared_entries()
         for text in names:
             kind, name = "", text
             if text.startswith(("token:", "destination:", "rule:")):
                 kind, name = text.split(":", 1)
             if kind == "rule":  # the word of earlier releases
                 kind = "destination"
-            tokens = [
-                entry for entry in self._shared_entries() if entry.name == name and kind != "destination"
-            ]
+            tokens = [entry for entry in shared if entry.name == name and kind != "destination"]
             rules = [digest for digest in known if known[digest] == name and kind != "token"]
             has_token = not all(entry.revoked for entry in tokens)
             if not (has_token or rules):
@@ -256,11 +257,14 @@ class Members:
         return sorted({e.name for e in self._shared_entries() if not e.revoked and e.key not in kept})
 
     async def _revoke_besides(self, kept: Collection[bytes]) -> list[str]:
-        names = self._names_besides(kept)
-        async with trio.open_nursery() as nursery:
-            for name in names:
-                nursery.start_soon(self._node.tokens.revoke, name)
+        if names := self._names_besides(kept):
+            await self._node.tokens.revoke(*names)
         return names
+
+    def _expired(self, names: Iterable[str]) -> list[str]:
+        """Return those of the names whose tokens have all expired."""
+        now_ms = self._node.wall_ms()
+        return sorted(set(names) - {e.name for e in self._shared_entries() if not e.is_expired(now_ms)})
 
     def _writable_key_file(self) -> Path:
         if self._node.config.key_file is None:

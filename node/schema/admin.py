@@ -49,6 +49,7 @@ class RekeyView(msgspec.Struct):
     `staying`. `unchanged` names the settings whose secrets still work. After an `invitation`, `linked` names
     the peers that are linked again. `dropped_rules` and `kept_rules` name notification rules.
     `old_disks` names the machines whose replaced data directories nobody has forgotten.
+    `expired` has those names of `revoked` whose tokens had expired already.
     """
 
     key: str
@@ -60,6 +61,7 @@ class RekeyView(msgspec.Struct):
     dropped_rules: list[str] = []
     kept_rules: list[str] = []
     old_disks: list[str] = []
+    expired: list[str] = []
 
 
 class TokenView(msgspec.Struct, frozen=True):

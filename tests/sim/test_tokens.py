@@ -1,5 +1,6 @@
 """The token table in virtual time, with cuts, crashes, restarts and failing disks."""
 
+import os
 from dataclasses import replace
 from itertools import combinations
 from random import Random
@@ -140,6 +141,62 @@ def test_many_seeds():
         run_story(seed)
 
 
+def run_months(seed):
+    """Add and revoke tokens through cuts and restarts from old disks. One machine's clock is wrong."""
+    rng, world = Random(seed), World(seed, (0.001, 0.05))
+    places, hour_ms = machines(4), 3_600_000
+    for machine in places:
+        TokenHost(world, machine, disk={})
+    backups = {machine: [{}] for machine in places}
+    now_ms, wrong_left = 10**12, table.WITNESSES - 1
+    held = {}  # By node id, every entry that the node has had, in its last state.
+
+    def check():
+        for host in world.living():
+            seen = held.setdefault(host.node_id, {})
+            for key, before in seen.items():
+                entry = host.table.get(key)
+                assert entry or before.is_expired(now_ms), "a valid token was dropped"
+                assert not (before.revoked and entry and entry.is_valid(now_ms)), "a revocation was undone"
+            seen |= {e.key: e for e in host.table if not (e.key in seen and seen[e.key].revoked)}
+
+    for step in range(250):
+        machine, act = rng.choice(places), rng.random()
+        host = world.host_at(machine.address)
+        now_ms += rng.choice((0, 1, 1, 20)) * hour_ms
+        if act < 0.04:
+            backups[machine].append({entry.key: entry for entry in host.table})
+            host.crash(power=True)
+            TokenHost(world, machine, disk=dict(rng.choice(backups[machine])))
+        elif act < 0.12:
+            world.sides = {each.address: rng.randrange(2) for each in places} if act < 0.08 else {}
+        elif act < 0.3 and host.table:
+            host.change(replace(rng.choice(list(host.table)), revoked=True))
+        else:
+            clock_ms = now_ms
+            if machine is places[0] and wrong_left and rng.random() < 0.3:
+                clock_ms, wrong_left = now_ms + rng.choice((-1, 1, 1)) * 10**11, wrong_left - 1
+            end_ms = clock_ms + rng.choice((1, 1, 1, 48, 400)) * hour_ms
+            host.change(Entry(key_of(f"{seed} {step}"), "ci", created_ms=clock_ms, expires_ms=end_ms))
+        check()
+        world.run(rng.choice((0.0, 0.1, 1.0)))
+        check()
+    world.sides = {}
+    world.run(60)
+    check()
+    first, *others = world.living()
+    assert all(set(host.table) == set(first.table) for host in others), seed
+    assert len(first.table) < len({key for seen in held.values() for key in seen}) / 2, "too few were dropped"
+
+
+@pytest.mark.heavy_after_first
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "5"))))
+def test_expired_tokens_make_room_and_no_valid_one_is_lost(seed, monkeypatch):
+    monkeypatch.setattr(table, "KEPT_MAX", 12)  # So small that valid tokens are often next in line.
+    monkeypatch.setattr(table, "WITNESSES", 6)
+    run_months(seed)
+
+
 def chain(*kinds):
     """Each host can link only with its neighbours in the list."""
     world, places = World(1, multicast=False), machines(len(kinds))
@@ -201,6 +258,7 @@ def test_a_starting_node_waits_for_the_table_of_a_linked_peer():
 
 def test_junk_is_bounded_or_ends_the_link(monkeypatch):
     monkeypatch.setattr(table, "MERGED_MAX", 10)
+    monkeypatch.setattr(table, "JUNK_MAX", 20)
     world, (host, peer) = chain(TokenHost, TokenHost)
     for n in range(2 * polls.POLLS_MAX):
         for message in (
@@ -212,7 +270,7 @@ def test_junk_is_bounded_or_ends_the_link(monkeypatch):
             tm.TokenWant(bytes(n % 100)),
         ):
             host.feed(io.MessageReceived(peer.node_id, message))
-    assert (len(host.table), len(host.engine.tokens.polls._polls)) == (10, polls.POLLS_MAX)
+    assert (len(host.table), len(host.engine.tokens.polls._polls)) == (20, polls.POLLS_MAX)
     world.run(polls.POLL_S + SYNC_INTERVAL_S)
     assert (host.engine.tokens.polls._polls, len(host.links)) == ({}, 1)
     invalid = structs.replace(table.to_wire(ONCALL), read=("x" * 5_000,))

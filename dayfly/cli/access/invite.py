@@ -101,7 +101,7 @@ def rekey(
         plan = ask(node, "rekey", RekeyRequest(*lists, dry_run=True), RekeyView)
         hint(f"{node.name} gets a new key, and is cut off from each other node until you paste a line there.")
         hint(f"Nodes that stay: {', '.join([node.name, *plan.staying])}")
-        hint(f"Tokens to revoke: {', '.join(plan.revoked) or 'none'}")
+        hint(f"Tokens to revoke: {_revoked(plan) or 'none'}")
         if plan.dropped_rules:
             hint(f"Alerts will stop. Destinations to drop: {', '.join(plan.dropped_rules)}")
             hint("A removed machine knows their URLs. To keep one all the same, add: --keep destination:NAME")
@@ -132,10 +132,16 @@ def own_node(wanted: str) -> "LocalNode":
     return choose(wanted.strip())
 
 
+def _revoked(view: RekeyView) -> str:
+    """Name the revoked tokens. The expired ones are only counted, because there can be thousands."""
+    names = sorted(set(view.revoked) - set(view.expired))
+    return ", ".join([*names, f"{len(view.expired):,} that had expired"] if view.expired else names)
+
+
 def report_key(node: "LocalNode", view: RekeyView) -> None:
     hint(f"{node.name} now uses the key {view.key}, and refuses the old one.")
     if view.revoked:
-        hint(f"Revoked: {', '.join(view.revoked)}. Make new ones with: dayfly token add")
+        hint(f"Revoked: {_revoked(view)}. Make new ones with: dayfly token add")
     if view.dropped_rules:
         hint(
             f"Alerts have stopped. Dropped destinations: {', '.join(view.dropped_rules)}. A removed machine "

@@ -16,7 +16,7 @@ from cluster.protocol import table_messages as tm
 from cluster.tables import service
 from cluster.tokens.access import NodeAccess
 from cluster.tokens.entry import Entry, key_of
-from cluster.tokens.service import Confirmation, NoTableError, TableFullError
+from cluster.tokens.service import Confirmation, NoTableError, TableError, TableFullError
 from cluster.tokens.table import ENTRIES_MAX, to_wire
 from node.data import saved_tokens
 from node.node import Node
@@ -209,6 +209,21 @@ async def test_a_full_table_refuses_additions_and_is_copied_and_revoked(start, m
             done = await a.tokens.revoke("oncall")
             assert (done.confirmed, done.saved, done.count) == (("a", "b"), True, ENTRIES_MAX + 1)
             assert (b.tokens.named("oncall"), is_revoked(b)) == ([], True)
+
+
+async def test_a_nearly_full_table_makes_room_and_confirms_a_revocation(start, monkeypatch):
+    for name, value in (("table.KEPT_MAX", 4), ("table.WITNESSES", 2), ("service.ENTRIES_MAX", 5)):
+        monkeypatch.setattr(f"cluster.tokens.{name}", value)
+    days_ms = [day * 86_400_000 for day in range(1, 12)]
+    jobs = [Entry(key_of(str(ms)), "ci", created_ms=ms, expires_ms=ms + 1) for ms in days_ms]
+    async with start("a") as a, start("b", a) as b:
+        await until(lambda: a.cluster.links, "they are linked")
+        for entry in jobs:
+            assert (await a.tokens.add(entry)).confirmed == ("a", "b")
+        assert a.tokens.entries() == b.tokens.entries() == jobs[-4:]
+        with pytest.raises(TableError, match="check the clocks"):
+            await a.tokens.add(jobs[0])
+        assert (await b.tokens.revoke("ci")).confirmed == ("a", "b")
 
 
 async def test_without_a_cluster_key_there_is_no_table():

@@ -12,6 +12,8 @@ from cluster.tokens.table import TokenTable, to_wire
 from node.data.saved_tokens import SavedTokens
 from tests.releases.write_data import DATA, TOKENS
 
+DAY_MS = 86_400_000
+
 A, B, C = (Entry(key_of(name), name, read=("alerts/",)) for name in "abc")
 
 
@@ -63,12 +65,59 @@ def test_only_differing_buckets_are_sent():
     assert set(table.differing(b"")) == set(table.differing(b"junk")) == {A, B, C}
 
 
-def test_a_full_table_takes_only_the_revocations_that_matter(monkeypatch):
+def test_a_full_table_takes_revocations_but_no_tokens(monkeypatch):
     monkeypatch.setattr(module, "MERGED_MAX", 1)
     table = TokenTable([A])
     table.local = {C.key}
     offered = [B, C, *(replace(entry, revoked=True) for entry in (A, B, C))]
-    assert [table.merge(entry, bounded=True) for entry in offered] == [False, False, True, False, True]
+    assert [table.merge(entry, bounded=True) for entry in offered] == [False, False, True, True, True]
+
+
+@pytest.fixture
+def small(monkeypatch):
+    for name, value in (("KEPT_MAX", 10), ("MERGED_MAX", 20), ("WITNESSES", 3)):
+        monkeypatch.setattr(module, name, value)
+
+
+def hourly(name, day, **fields):
+    made_ms = day * DAY_MS
+    return Entry(key_of(str(name)), "ci", created_ms=made_ms, expires_ms=made_ms + 3_600_000, **fields)
+
+
+def test_what_is_dropped_depends_on_neither_order_nor_repetition(small):
+    rng = Random(1)
+    for _ in range(200):
+        tokens = [hourly(n, rng.randrange(12)) for n in range(30)]
+        given = [A, B, *tokens, *(replace(entry, revoked=True) for entry in rng.sample(tokens, 8))]
+        one, other = TokenTable(given), TokenTable(rng.sample(given * 2, 2 * len(given)))
+        assert (set(one), one.hash) == (set(other), other.hash)
+        assert ({A, B} <= set(one), len(one) < 32) == (True, True)
+        version = one.version
+        assert (any(one.merge(entry, bounded=True) for entry in given), one.version) == (False, version)
+
+
+def test_a_few_tokens_from_a_wrong_clock_drop_no_valid_one(small):
+    given = [*(hourly(n, 1) for n in range(12)), hourly("wrong", 9_000), hourly("again", 9_000)]
+    assert set(TokenTable(given)) == set(given)
+
+
+def test_a_table_that_a_burst_has_filled_takes_tokens_again_when_those_have_expired(small):
+    table = TokenTable(hourly(n, 1) for n in range(20))
+    assert (table.is_full(2 * DAY_MS, 15), table.is_full(3 * DAY_MS, 15)) == (True, False)
+    assert not table.merge(hourly("early", 2), bounded=True)
+    assert all(table.merge(hourly(name, 3), bounded=True) for name in "xyz")
+    assert len(table) == 10
+
+
+def test_the_revocation_of_a_local_token_outlives_its_expired_twin(small):
+    revoked, later = hourly("twin", 1, revoked=True), [hourly(n, 5) for n in range(12)]
+    table, peer = TokenTable(), TokenTable([revoked])
+    table.local = {revoked.key}
+    table.merge(revoked, bounded=True)
+    assert peer.merge(table.get(revoked.key), bounded=True)
+    for each in (table, peer):
+        assert all(each.merge(entry, bounded=True) for entry in later)
+        assert each.get(revoked.key).revoked
 
 
 def test_every_field_survives_the_wire_and_the_disk(tmp_path):
