@@ -19,6 +19,7 @@ from contextlib import closing
 from random import Random
 from typing import NamedTuple
 
+from node.client.arguments import plain_text
 from node.client.encoding import record_path, with_query
 from node.client.missed_names import warn_of_patterns
 from node.client.prefetch import deadline_after
@@ -63,7 +64,7 @@ class ValueWatch(BaseWatch[Change]):
         *,
         wait_for_node: bool = False,
     ) -> None:
-        warn_of_patterns(transport, Selection(str(prefix)))
+        warn_of_patterns(transport, Selection(str(plain_text(prefix))))
         choice = NodeChoice([each.node for each in addresses], Random(secrets.randbits(64)))
         streams = Streams(addresses, transport, timeout_s, choice, wait_for_node=wait_for_node)
         super().__init__(streams, self._make_value_reader(streams, prefix).changes)
