@@ -25,6 +25,7 @@ from api.errors import Problem, refusal_problem
 from api.http.params import Wait as Wait
 from api.http.state import CURRENT_SLOT
 from node.admission import PostedRecord, PostResult, Submission
+from node.admission.posts import NOTHING_RETRACTED, NOTHING_STORED
 from node.core import Core
 from node.names.new_id import new_id
 from node.replication.waiting import TooManyWaiters, Waiter
@@ -293,7 +294,7 @@ async def require_all_saved(node: Core) -> None:
 
 def partly_done(refusal: Problem, done: str) -> Problem:
     """Return the refusal of a later step of a request. It says what was `done`, not that nothing was."""
-    cause = refusal.detail.partition("; nothing was ")[0]
+    cause = refusal.detail.partition(f"; {NOTHING_STORED}")[0].partition(f"; {NOTHING_RETRACTED}")[0]
     return Problem(refusal.code, f"{cause}; {done}")
 
 

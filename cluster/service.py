@@ -538,7 +538,7 @@ class ClusterService:
             replaced.close(
                 "duplicate", "the nodes are still connected: a newer connection replaced this link"
             )
-            self.feed(io.LinkDown(link.peer, "replaced"))
+            self.feed(io.LinkDown(link.peer, io.LINK_REPLACED))
         else:
             self._link_log.write("peer up", link, address=link.address)
             self._bus.publish(PeerUp(link.peer.hex(), link.hello.name))

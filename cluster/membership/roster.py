@@ -14,6 +14,7 @@ from cluster.membership.link_state import profile_of
 from cluster.membership.peers import Peer
 from cluster.membership.topology import ENTRIES_MAX, Topology
 from cluster.protocol.codec import split_node_ids
+from cluster.protocol.engine_io import LINK_REPLACED
 from cluster.protocol.messages import LOOPBACK_FEATURE, Profile
 
 # A node that is cut off loses the whole graph at once, and would no longer dial a peer that it dropped here.
@@ -77,7 +78,7 @@ class Roster:
         return sum(peer == node and now_s - at_s < DROPS_S for at_s, peer in self._drops)
 
     def link_down(self, peer: bytes, reason: str, now_s: float, *, stopped: bool) -> None:
-        if reason != "replaced":
+        if reason != LINK_REPLACED:
             self._drops.append((now_s, peer))
         if known := self.present.get(peer):
             known.reason, known.stopped = reason, stopped

@@ -40,6 +40,10 @@ class LinkUp(Struct, frozen=True):
     kernel_rtt_s: float = inf  # the least round trip of the connection's packets, if the kernel tells it
 
 
+# The reason of a `LinkDown` if another link to the same peer takes over. That does not count as a drop.
+LINK_REPLACED = "replaced"
+
+
 class LinkDown(Struct, frozen=True):
     peer: bytes
     reason: str

@@ -16,7 +16,16 @@ from eventbus import Event, EventBus, RecordRetracted, RecordStored, RecordSuper
 from node.admission.custom_validators import CustomValidators
 from node.admission.file_conflicts import FileConflicts, veto_id
 from node.admission.hooks import AdmissionHooks, GuardedHooks, HookFailed
-from node.admission.posts import OwnRecord, PostedRecord, PostResult, Submission, is_hidden
+from node.admission.posts import (
+    NOTHING_RETRACTED,
+    NOTHING_STORED,
+    VERSION_ADVICE,
+    OwnRecord,
+    PostedRecord,
+    PostResult,
+    Submission,
+    is_hidden,
+)
 from node.admission.series_order import SeriesOrder
 from node.inputs.duration import duration_s
 from node.names.new_id import new_id
@@ -182,7 +191,7 @@ class Admission:
         try:
             held = self._store.get(id, wall_ms)
         except StoreUnreadable as unreadable:
-            return self._full("not-durable", f"{unreadable}; nothing was retracted")
+            return self._full("not-durable", f"{unreadable}; {NOTHING_RETRACTED}")
         own_ms = self._stamps(1, wall_ms)[0]
         asked = (OwnRecord if own else PostedRecord)("", id, signature)
         # After a clock was set back, the time of the text can be too far in the future to be accepted.
@@ -194,7 +203,7 @@ class Admission:
         if verdict.outcome is not Outcome.ACCEPT:
             return self.refuse(verdict)
         if error := self._store.trouble:
-            return self._full("not-durable", f"{error}; nothing was retracted")
+            return self._full("not-durable", f"{error}; {NOTHING_RETRACTED}")
         answer = self._store.add_many((made,), wall_ms)[0]
         if isinstance(answer, IdTaken):  # a tombstone that lasts at least as long
             return Submission(PostResult.STORED, answer.holder, held=True)
@@ -216,7 +225,7 @@ class Admission:
         if old_peer := self._old_peer():
             return self.refuse(_too_old(old_peer))
         if needs_disk and (error := self._store.trouble):
-            return self._full("not-durable", f"{error}; nothing was stored")
+            return self._full("not-durable", f"{error}; {NOTHING_STORED}")
         return None
 
     def dry_run(
@@ -340,9 +349,7 @@ class Admission:
         if verdict.outcome is not Outcome.ACCEPT:
             return self.refuse(verdict)
         if error := self._store.trouble:
-            return self._id_taken(record, wall_ms) or self._full(
-                "not-durable", f"{error}; nothing was stored"
-            )
+            return self._id_taken(record, wall_ms) or self._full("not-durable", f"{error}; {NOTHING_STORED}")
         return record
 
     def _id_taken(self, record: Record, wall_ms: int) -> Submission | None:
@@ -429,7 +436,7 @@ class Admission:
         # Two different codes, because a client can soon try again if the journal is behind. A full store
         # accepts records again only after others have expired.
         code = "not-durable" if isinstance(answer, _DISK_REFUSALS) else "store-full"
-        return self._full(code, f"{answer}; nothing was stored")
+        return self._full(code, f"{answer}; {NOTHING_STORED}")
 
     def admit(self, records: Sequence[WireRecord], peer: str, wall_ms: int) -> Admitted:
         """Take in records from a peer. Of two texts with one id, the earlier time stamp wins."""
@@ -547,13 +554,13 @@ class Admission:
     def _wrong_clock(self, error: str) -> Submission:
         # FULL, because the refusal is temporary: a resumable upload keeps its bytes.
         self.refused["wrong-clock"] += 1
-        reason = f"{error}; nothing was stored; set the clock, or use another node"
+        reason = f"{error}; {NOTHING_STORED}; set the clock, or use another node"
         return Submission(PostResult.FULL, verdict=Verdict(Outcome.IGNORE, "wrong-clock", reason))
 
     def _hook_failed(self, failure: HookFailed) -> Submission:
         # FULL, because the record is not at fault, and a later attempt may succeed.
         self.refused["internal"] += 1
-        reason = f"{failure}; nothing was stored; restart the node, or use another one"
+        reason = f"{failure}; {NOTHING_STORED}; restart the node, or use another one"
         return Submission(PostResult.FULL, verdict=Verdict(Outcome.IGNORE, "internal", reason))
 
     def refuse(self, verdict: Verdict) -> Submission:
@@ -596,9 +603,7 @@ _CONFLICT = _conflict(
     "a record with another text already has this id",
     ", or for a value that changes, `dayfly set NAME VALUE` or PUT /v1/series/NAME",
 )
-_FILE_CONFLICT = _conflict(
-    "another record already has this id", ", or upload the file as a new version, with ?version=1"
-)
+_FILE_CONFLICT = _conflict("another record already has this id", VERSION_ADVICE)
 
 _RETRACTED = Verdict(
     Outcome.IGNORE, "retracted", "the text with this id was retracted, so the id is used up; use another id"

@@ -11,6 +11,13 @@ from validator.record import RESERVED_PREFIXES
 # For the OpenAPI document only. The validator checks ids, and counts their bytes.
 ID_SCHEMA = {"maxLength": ID_BYTES_MAX, "pattern": r"^[^\x00-\x1f\x7f-\x9f]+$"}
 
+# Parts of refusals that a route cuts out where they would be wrong. The first two follow the cause and a
+# semicolon, and do not hold for a request whose earlier step has succeeded.
+NOTHING_STORED = "nothing was stored"
+NOTHING_RETRACTED = "nothing was retracted"
+# Admission gives this advice for a file's conflict, without knowing the client's rights.
+VERSION_ADVICE = ", or upload the file as a new version, with ?version=1"
+
 
 class PostResult(Enum):
     STORED = "stored"

@@ -26,13 +26,12 @@ from node.inputs.run import HOST_HEADER, exit_of, failure_heading, failures_of, 
 from node.names.new_id import new_id
 from node.schema.results import Definition, Pause, PauseReceipt, Plan
 from node.schema.status import CheckDetail, CheckPage, Status
+from node.schema.subcodes import RINGS_ONLY_ONCE
 from validator.series import FAILED_TAG, id_under
 
 FAILURE_POSTED: Final = "failure-posted"
 _POSTED: Final = "the failure was posted all the same"
 _OLD: Final = "the node is of an earlier release, without {}; upgrade it"
-# Only these words of its warning tell that a node has set a plain alarm because its registry is full.
-_NO_ROOM: Final = "so this alarm rings only once"
 
 
 class When(msgspec.Struct, frozen=True):
@@ -324,7 +323,7 @@ def _ignored_warning(when: When, plan: Plan) -> str:
         ignored.append("--keep-output")
     if not ignored:
         return ""
-    if _NO_ROOM in plan.warning:
+    if RINGS_ONLY_ONCE in plan.warning:
         return f"the node has no room for the check, and so ignores {' and '.join(ignored)}"
     return f"{_OLD.format(' and '.join(ignored))}. It has taken the report"
 

@@ -26,6 +26,9 @@ from node.settings.values import secret_text
 PORT_DEFAULT = 8080
 NODE_DEFAULT = f"http://127.0.0.1:{PORT_DEFAULT}"
 
+# Ends the error for a node that does not answer. `dayfly doctor` cuts it off, and gives its own advice.
+START_ADVICE = "; start one with: dayfly up"
+
 # The limit for each read from the socket. A node can take 60 s to answer a post with `wait`.
 RESPONSE_TIMEOUT_S = 75.0
 
@@ -332,7 +335,7 @@ def reconnect_as_local(connection: http.client.HTTPConnection) -> bool:
 def no_answer(address: NodeAddress, error: Exception) -> NodeUnreachable:
     why = getattr(error, "strerror", None) or error
     kind = NodeSilent if isinstance(error, TimeoutError) else NodeUnreachable
-    return kind(f"no node answers at {address.label} ({why}); start one with: dayfly up")
+    return kind(f"no node answers at {address.label} ({why}){START_ADVICE}")
 
 
 def join_reasons(*reasons: str) -> str:

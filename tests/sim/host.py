@@ -258,7 +258,7 @@ class Host(StoreReplica):
         replaced = self.links.pop(endpoint.peer, None)
         if replaced is not None:
             replaced.close("duplicate", "replaced by a second connection with the same peer")
-            self.feed(io.LinkDown(endpoint.peer, "replaced"))
+            self.feed(io.LinkDown(endpoint.peer, io.LINK_REPLACED))
         self.world.note(f"{self} up {endpoint.theirs.name}")
         self.links[endpoint.peer] = endpoint
         if self.ready_s is None and endpoint.theirs.records:

@@ -33,13 +33,11 @@ from api.legacy_errors import BroadcasterAnswer
 from api.openapi.declare import JSON, NOT_MODIFIED, PLAIN, TEXT, ResponseDoc, operation
 from api.routes.catching_up import misses_need_ready
 from api.routes.records import ID
+from node.admission.posts import VERSION_ADVICE
 from node.schema.file_error import FileError
 
 # Each holds a connection while it waits for the slowest target.
 BROADCASTS_MAX, BROADCASTS_PER_ADDRESS_MAX = 64, 32
-
-# Admission adds this to a conflict, without knowing the client's rights.
-_VERSION_ADVICE = ", or upload the file as a new version, with ?version=1"
 
 _broadcast = operation(
     ResponseDoc(200, "All targets have the files.", {JSON: BroadcasterAnswer}),
@@ -132,7 +130,7 @@ async def _receive_form(receiver: Receiver, id: str | None) -> list[ReceivedFile
         return await receiver.receive(id)
     except Problem as problem:
         if not takes_versions(id):
-            problem.detail = problem.detail.replace(_VERSION_ADVICE, "")
+            problem.detail = problem.detail.replace(VERSION_ADVICE, "")
         raise
 
 

@@ -27,7 +27,7 @@ from dayfly.cli.peer_words import Peers
 from dayfly.cli.service.node_service import is_starting
 from dayfly.cli.table import wrapped
 from node.client import Client, NodeRefused, NodeUnreachable
-from node.client.request import NODE_DEFAULT
+from node.client.request import NODE_DEFAULT, START_ADVICE
 from node.names.host_names import host_names
 from node.process.logs import logging_to_stderr
 from node.settings.config import Config
@@ -159,7 +159,7 @@ def _ask(client: Client, url: str) -> Responses:
             return Responses(str(refused), refused=refused.code)
         why = f"HTTP status {refused.status}"
     except NodeUnreachable as error:
-        return Responses(str(error).partition("; start")[0])
+        return Responses(str(error).partition(START_ADVICE)[0])
     return Responses(f"the program at {url} is not a dayfly node ({why})")
 
 

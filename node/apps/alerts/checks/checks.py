@@ -38,6 +38,7 @@ from node.apps.alerts.plans import order
 from node.apps.alerts.plans.index import PlanIndex
 from node.apps.alerts.plans.plan import StoredPlan
 from node.names.sorted_names import SortedNames
+from node.schema.subcodes import RINGS_ONLY_ONCE
 from storage import Store
 from validator import Record
 from validator.series import ending_of, is_notice, value_id
@@ -231,7 +232,7 @@ class Checks:
         """
         limit = self.limit_met(plan.name)
         if limit:
-            return f"{limit}, so this alarm rings only once; {QUOTAS[CHECK].fix}"
+            return f"{limit}, {RINGS_ONLY_ONCE}; {QUOTAS[CHECK].fix}"
         check, warning = self.fit(plan.name, check)
         held = self._table.of_kind(CHECK).get(plan.name)
         confirms_guess = not is_guess and held is not None and held.version == _GUESS_VERSION
