@@ -92,3 +92,16 @@ async def test_a_pacer_works_at_once_only_when_idle(
     mock_clock.jump(pause_s + 2 * BUSY_S)
     pacer.notify()
     assert len(worked_s) == 3
+
+
+@pytest.mark.parametrize(
+    ("pause_s", "later_s", "is_idle"),
+    [(0, BUSY_S / 2, False), (0, BUSY_S, True), (1, 0.5, False), (1, 1, False), (1, 1 + BUSY_S, True)],
+)
+async def test_a_pacer_is_idle_a_moment_after_its_pause(pause_s, later_s, is_idle, mock_clock):
+    worked_s = []
+    pacer = Pacer(lambda: worked_s.append(trio.current_time()) or pause_s)
+    pacer.notify()
+    mock_clock.jump(later_s)
+    pacer.notify()
+    assert worked_s == ([0, later_s] if is_idle else [0])

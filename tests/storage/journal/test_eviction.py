@@ -156,6 +156,17 @@ def test_a_start_keeps_the_newest_records_and_the_alarms_in_memory(tmp_path, mon
         assert [record for _, record in in_memory] == [alarm, *RECORDS[-3:]]
 
 
+@pytest.mark.parametrize(("inserted", "evicted"), [(1, 4), (2, 4), (3, 8), (4, 8)])
+def test_an_insertion_evicts_twice_its_records_in_whole_segments(tmp_path, monkeypatch, inserted, evicted):
+    """That works off a backlog of saved records without a long stall."""
+    monkeypatch.setattr("storage.memory.tables.SEGMENT_STUBS_MAX", 4)
+    with closing(open_journal(tmp_path)) as store:
+        add(store, *RECORDS[:20])
+        store._recent_bytes_max = 0
+        store.add_many(RECORDS[20 : 20 + inserted], T0)
+        assert store._tables.evicted_seq == evicted
+
+
 def test_below_its_memory_a_store_never_reads_the_disk(tmp_path):
     create_journal(tmp_path / "journal.sqlite", RECORDS)
     with closing(open_journal(tmp_path)) as store:

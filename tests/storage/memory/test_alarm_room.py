@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from storage import Inserted, MemoryStore, StoreLimits
+from storage.memory.alarm_room import PART_BYTES_MIN, RESTORED, AlarmRoom
 from validator import Record
 
 NOW = 1_800_000_000_000
@@ -71,3 +72,13 @@ def test_a_store_that_is_full_of_bytes_keeps_its_reserve_and_is_restored_whole()
     restored = MemoryStore(TTL_MS, limits)
     with restored.restoring():
         assert stored(restored.add_many([*alarms, *tombstones[:2], *texts[:8]], NOW)) == 11
+
+
+@pytest.mark.parametrize(("part", "parts"), [("a", 1), (RESTORED, 4)])
+@pytest.mark.parametrize("held", [0, 3])
+def test_a_part_takes_bytes_up_to_its_limit(part, parts, held):
+    room = AlarmRoom(StoreLimits(32, PART_BYTES_MIN))
+    assert all(room.take(record, part) for record in records("held", count=held))
+    left = parts * PART_BYTES_MIN - room.bytes
+    assert [room.fits(part, size) for size in (1, left, left + 1)] == [True, True, False]
+    assert room.fits("other", PART_BYTES_MIN)
