@@ -30,6 +30,7 @@ from api.feeds.watches import WatchIndex
 from api.http.limits import HttpLimits
 from api.http.send_budget import SendBudget
 from api.http.state import CURRENT_SLOT
+from cluster.pacing import LogLimit
 from eventbus import (
     Event,
     Pacer,
@@ -119,6 +120,7 @@ class Feeds:
         self.backlog = self._chunks.backlog
         self._readers: dict[Reader, None] = {}
         self._by_address = AddressCounter()
+        self._refusals_logged = LogLimit()
         self._prefixes = Pool("topics in all feeds", PREFIXES_MAX, share_of(PREFIXES_MAX), retry_s=5)
         self.watches = WatchIndex(
             lambda: (self._chunks.newest_seq, self._chunks.notices.newest), self._prefixes
@@ -164,6 +166,7 @@ class Feeds:
         ):
             if count >= most:
                 self.statistics.refused += 1
+                self._log_refusal(most, address)
                 raise Problem(
                     "busy", f"{count} feeds are open {where}, which is the maximum; try later", _RETRY_LATER
                 )
@@ -177,6 +180,16 @@ class Feeds:
         self.statistics.open[kind] += 1
         self.statistics.opened[kind] += 1
         return reader
+
+    def _log_refusal(self, limit: int, address: str) -> None:
+        """Log at most once a minute, because each refused subscriber keeps trying."""
+        if self._refusals_logged.allows(trio.current_time()):
+            _log.warning(
+                "feeds are refused; raise --connections-max, or name your proxy in --trusted-proxy",
+                limit=limit,
+                client=address,
+                refused=self.statistics.refused,
+            )
 
     def check_prefixes(self, count: int, address: str = "") -> None:
         """Raise Problem if the node cannot watch `count` more prefixes.

@@ -208,7 +208,7 @@ class ServerState:
         limits = self.limits
         if address and self.connections_by_address.count(address) >= limits.connections_per_address_max:
             limit = f"{limits.connections_per_address_max} connections from one address"
-        elif self.full(None) is not None:
+        elif self.full(None) is not None and limits.requests_max != limits.connections_max:
             limit = f"{limits.requests_max} requests at once"
         else:
             limit = f"{limits.connections_max} connections (--connections-max)"

@@ -27,7 +27,7 @@ class Config(Settings):
     """
 
     connections_max: int  # `load` has resolved `auto`
-    requests_max: int | None = None  # see `HttpLimits`; set by `--connections-max auto`
+    requests_max: int | None = None  # see `HttpLimits`; `load` derives it from `--connections-max`
     secret_files: tuple[tuple[str, str], ...] = ()  # a setting's key and its `file:PATH`, to read again
     waits_to_be_found: bool = True  # see `EngineConfig`; only `run_node` turns it off
     is_demo: bool = False
@@ -61,7 +61,7 @@ def load(gathered: Mapping[str, Sequence[SettingText]]) -> Config:
     if url := found["public_url"]:
         found["http_host"] |= {(urlsplit(url).hostname or "").removesuffix(".")}
         found["http_origin"] |= {url}
-    requests_max = None
+    requests_max = found["connections_max"]
     if found["connections_max"] is None:
         found["connections_max"], requests_max = AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX
     secrets = [(s.key, gathered[s.key][-1].text) for s in SETTINGS if s.key in RELOADED_SECRETS]

@@ -4,6 +4,7 @@ import json
 
 import pytest
 import trio
+from structlog.testing import capture_logs
 
 from api import FeedLimits, HttpLimits
 from api.errors import Problem
@@ -11,6 +12,8 @@ from api.feeds.cursor import make_cursor
 from api.feeds.notices import NOTICES_MAX
 from eventbus import PeerDown, PeerUp, RecordExpired, RecordSuperseded
 from node.process.clock import system_wall_ms
+from node.settings.config import load
+from node.settings.sources import gather
 from tests.api.live import WebSocket, live, post
 from tests.api.rawhttp import eventually
 
@@ -180,6 +183,20 @@ async def test_feeds_beyond_the_limit_are_refused_and_places_come_back() -> None
         assert (await head.answer(head_only=True)).status == 200
         await eventually(lambda: not +it.feeds.statistics.open)
         await it.stream()
+
+
+async def test_the_share_of_an_address_follows_the_connections_and_a_refusal_is_logged_once() -> None:
+    settings = load(gather({"connections_max": ["1600"]}, {}, None))
+    limits = FeedLimits.within(HttpLimits(settings.connections_max, requests_max=settings.requests_max))
+    async with live(feed_limits=limits) as it:
+        for _ in range(150):
+            it.feeds.open("sse", "192.0.2.1")
+        with capture_logs() as logs:
+            for _ in range(3):
+                with pytest.raises(Problem, match="busy"):
+                    it.feeds.open("sse", "192.0.2.1")
+        (line,) = logs
+        assert ("--trusted-proxy" in line["event"], line["limit"], line["client"]) == (True, 150, "192.0.2.1")
 
 
 async def test_the_addresses_of_one_ipv6_network_share_their_places() -> None:

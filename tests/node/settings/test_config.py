@@ -174,10 +174,10 @@ def test_without_anything_a_node_stays_on_this_machine() -> None:
     assert config.ttl_ms == 24 * 3600 * 1000
 
 
-def test_only_auto_limits_the_requests_apart_from_the_connections() -> None:
+def test_a_number_of_connections_also_limits_the_requests() -> None:
     auto, given = load_from(), load_from({"connections_max": ["600"]})
     assert (auto.connections_max, auto.requests_max) == (14_000, 512)
-    assert (given.connections_max, given.requests_max) == (600, None)
+    assert (given.connections_max, given.requests_max) == (600, 600)
 
 
 def test_the_repr_of_a_config_has_no_secret() -> None:
