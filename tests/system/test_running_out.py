@@ -61,7 +61,7 @@ def test_a_token_is_named_once_it_is_used_and_the_status_stays_fine_until_its_en
 
 
 @pytest.mark.heavy_after_first
-@pytest.mark.parametrize("way", ["put", "tus", "form", "chunks", "batch"])
+@pytest.mark.parametrize("way", ["put", "tus", "form", "chunks", "batch", "same size"])
 def test_each_refused_upload_is_a_trouble_unless_the_file_can_never_fit(way):
     def upload(size):
         data = os.urandom(size)
@@ -79,7 +79,8 @@ def test_each_refused_upload_is_a_trouble_unless_the_file_can_never_fit(way):
         assert node.wait_ready().ask("PUT", "/v1/files/first", b"x" * 8_000).status == 201
         assert b"does not fit" in upload(11_000).body
         assert status(node)[0]
-        assert b"does not fit" in upload(3_000).body
+        # A file with the size of a held one may be a repetition, so it is refused only at its end.
+        assert b"does not fit" in upload(8_000 if way == "same size" else 3_000).body
         ok, summary, (warning,) = status(node)
         assert (ok, summary) == (False, "pi lacks room for files")
         assert "--files-max 10000" in warning

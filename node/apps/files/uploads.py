@@ -279,7 +279,8 @@ class _Repetition(Upload):
         copy = self._held.find(manifest.size, manifest.sha256)
         is_intact = copy is not None and await self._held.verified([copy])
         if copy is None or not is_intact or not self._held.is_usable(copy):
-            raise self._no_room
+            with self._uploads.files.room.noting_refusal(manifest.size):
+                raise self._no_room
 
     async def _adopt(self, content: Content) -> None:
         self._held.keep(content)
