@@ -130,11 +130,10 @@ def test_no_text_argument_of_any_method_is_formatted(client, tmp_path, prefix):
     for name in [name for name in vars(Client) if not name.startswith("_")]:
         method = getattr(client, name)
         given = samples | special.get(name, {})
-        arguments = {
-            each.name: unformattable(given[each.name])
-            for each in inspect.signature(method).parameters.values()
-            if re.search(r"\bstr\b|Literal", str(each.annotation))
-        }
+        parameters = inspect.signature(method).parameters.values()
+        texts = [each.name for each in parameters if re.search(r"\bstr\b|Literal", str(each.annotation))]
+        assert set(texts) <= set(given), f"add the new argument of `{name}` to `samples`"
+        arguments = {each: unformattable(given[each]) for each in texts}
         if name == "video":
             with pytest.raises(NodeRefused):
                 method(**arguments)
