@@ -95,6 +95,16 @@ def test_a_batch_is_handled_record_by_record_in_order() -> None:
     assert admission.admission.totals["accepted"] == 2
 
 
+@pytest.mark.parametrize(
+    ("id", "later_ms", "is_held"),
+    [("text", 0, True), ("tombstone", 0, True), ("other", 0, False), ("text", TTL_MS, False)],
+)
+def test_an_id_is_held_by_a_living_text_or_tombstone(id, later_ms, is_held):
+    replica = Replica()
+    replica.store.add_many([make("text"), make("tombstone", "")], T0)
+    assert replica.admission.holds(id, T0 + later_ms) is is_held
+
+
 def test_an_id_is_free_again_when_its_records_life_is_over() -> None:
     """An expired record no longer blocks its id, even before the sweep has deleted it."""
     admission = Replica()
