@@ -65,7 +65,7 @@ class AlertedTab(Tab):
             self.page.wait_for_timeout(20)  # Playwright calls `keep` only while it is in use.
             return any(each["title"] == title for each in self.shown)
 
-        wait_until(is_shown, f"the notification {title!r} is shown", 20)
+        wait_until(is_shown, f"the notification {title!r} is shown")
         return [each["title"] for each in self.shown]
 
 

@@ -45,7 +45,7 @@ def test_a_plot_has_gaps_and_tells_the_exact_time_of_a_peak(node, open_tab):
     page.click("#values li")
     peak = re.compile(f"-4.2 °C .*{clock(PEAK_MS)}")
     expect(page.get_by_role("button", name="Highest")).to_contain_text(peak)
-    expect(page.locator(".left-out:visible")).to_have_count(0)
+    expect(page.locator(".not-plotted:visible")).to_have_count(0)
     for plot in ("#values", "#history"):
         expect(page.locator(f"{plot} path").first).to_have_attribute("d", re.compile("^M[^M]+M[^M]+$"))
     area = page.get_by_role("slider")
@@ -121,7 +121,7 @@ def test_a_plot_says_what_it_leaves_out_and_claims_no_more(open_tab):
             value.scroll_into_view_if_needed()
             expect(value).to_contain_text(f"Not plotted: {brief}")
             value.click()
-            expect(page.locator("#history .left-out")).to_contain_text(words)
+            expect(page.locator("#history .not-plotted")).to_contain_text(words)
             expect(page.get_by_role("button", name=f"Highest plotted {highest}")).to_be_visible()
             assert violations(tab) == []
             page.keyboard.press("Escape")

@@ -21,7 +21,7 @@ export class Chart {
   /** @type {?import("./plot.js").Reading} */
   chosen = null;
   unit = "";
-  leftOut = make("p", "left-out warning");
+  leftOut = make("p", "not-plotted warning");
   highest = extremeButton();
   lowest = extremeButton();
   readout = make("p", "readout", HINT);

@@ -169,5 +169,6 @@ function contentOf(record) {
     return [element("a", { href: filePath(id), download: "" }, visible(file.name)), ` · ${bytes(file.size)}`];
   const text = payload(raw.slice(0, TEXT_CHARS), "auto", { indents: false });
   if (raw.length <= TEXT_CHARS) return [text];
-  return [`${text} … `, element("a", { href: fragmentOf({ record: id }) }, "Open the whole record")];
+  const href = `/v1/records/${encodeURIComponent(id)}`;
+  return [`${text} … `, element("a", { href, target: "_blank" }, "Open the whole record")];
 }

@@ -115,7 +115,7 @@ export class Plot {
   constructor() {
     this.curve = new Curve();
     this.labels = ["high", "low", "first", "last"].map((name) => make("span", name));
-    this.leftOut = make("p", "left-out warning");
+    this.leftOut = make("p", "not-plotted warning");
     this.element = make("div", "plot", this.curve.element, ...this.labels, this.leftOut);
     Object.assign(this.element, { role: "img", hidden: true });
   }
