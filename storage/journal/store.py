@@ -31,7 +31,7 @@ from storage.journal.loss import Loss
 from storage.journal.restore import READ_ROWS, OnProgress, Restorer
 from storage.journal.rows import Rows
 from storage.journal.writer import JournalWriter
-from storage.memory.store import MemoryStore
+from storage.memory.store import SLICE_STUBS_MAX, MemoryStore
 from storage.memory.stubs import Stub
 from storage.memory.tables import RECORD_OVERHEAD_BYTES, Entry
 from validator import Record, key_bound
@@ -49,6 +49,9 @@ CACHE_PARTS = 16
 
 # An eviction frees this fraction more than it must, so that single posts share its fixed cost.
 SLACK_PARTS = 64
+
+# After a slice has run out of time, the next one gets so many stubs more than that one has read.
+SPARE_STUBS = 8
 
 
 class JournalBehind(StoreFull):
@@ -260,6 +263,12 @@ class JournalStore(MemoryStore):
         if not self._tables.stubs.count:
             return super()._load(entries, is_slice)
         records = self.rows.load(entries, is_slice)
+        # On a slow core, unpacking `SLICE_STUBS_MAX` stubs takes longer than the few rows that a slice reads.
+        if len(records) < len(entries):
+            stubs_read = sum(isinstance(entry, Stub) for entry in entries[: len(records)])
+            self._slice_stubs = min(stubs_read + SPARE_STUBS, SLICE_STUBS_MAX)
+        elif is_slice:
+            self._slice_stubs = min(self._slice_stubs * 5 // 4, SLICE_STUBS_MAX)
         if not all(records):
             for entry, record in zip(entries, records, strict=False):
                 if record is None and isinstance(entry, Stub) and self.has(entry.digest):

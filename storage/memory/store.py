@@ -56,6 +56,7 @@ class MemoryStore:
         self._dropped = deque[Record]()  # expired and removed, but not yet returned by `expire`
         self._part_of: Callable[[Record], str | None] | None = None  # set during `add_with_alarms`
         self._is_restoring = False
+        self._slice_stubs = SLICE_STUBS_MAX  # `JournalStore` lowers it while slices run out of time.
         self._clear()
 
     def _clear(self) -> None:
@@ -345,7 +346,7 @@ class MemoryStore:
         if bytes_max is None or not self._tables.stubs.count:
             return list(entries)
         taken: list[_Found] = []
-        stubs_left = SLICE_STUBS_MAX
+        stubs_left = self._slice_stubs
         for entry in entries:
             taken.append(entry)
             if isinstance(entry, Stub):

@@ -348,3 +348,17 @@ def test_a_start_and_a_repair_hold_only_a_few_records_at_a_time(tmp_path, monkey
     with closing(store):
         assert [r for _, r in store.arrivals(0, T0, 300)] == (records[::-1] if is_damaged else records)
     assert peak < 2_000_000
+
+
+def test_a_slice_unpacks_few_more_stubs_than_the_last_one_had_time_for(store, monkeypatch):
+    unpacked, load = [], store.rows.load
+    monkeypatch.setattr(
+        store.rows, "load", lambda stubs, *rest: unpacked.append(len(stubs)) or load(stubs, *rest)
+    )
+    reader = StoreReader(store)
+    monkeypatch.setattr("storage.journal.rows.SLICE_S", -1)
+    for seq in range(3):
+        assert reader.candidates(seq, T0, 100) == [(seq + 1, RECORDS[seq])]
+    assert unpacked == [100, 9, 9]
+    monkeypatch.setattr("storage.journal.rows.SLICE_S", 60)
+    assert [len(reader.candidates(0, T0, 100)) for _ in range(15)][-1] == 100
