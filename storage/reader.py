@@ -117,6 +117,12 @@ class StoreReader:
         record = self._by_seq(seq, 0)
         return None if record is None else record.key
 
+    def are_live(self, seqs: Sequence[int], wall_ms: int) -> list[bool]:
+        """Return whether each sequence number has a live record. The journal is not read."""
+        if isinstance(self._store, MemoryStore):
+            return self._store.are_live(seqs, wall_ms)
+        return [self._by_seq(seq, wall_ms) is not None for seq in seqs]
+
     def sum_young(self, lower_ms: int, upper_ms: int) -> tuple[int, int]:
         """Return what `MemoryStore.sum_young` does.
 

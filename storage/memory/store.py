@@ -173,8 +173,11 @@ class MemoryStore:
         return self._load_live(map(self._tables.by_seq, seqs), wall_ms, bytes_max)
 
     def key_of(self, seq: int) -> bytes | None:
-        entry = self._tables.by_seq(seq)
-        return None if entry is None else entry.key
+        return self._tables.key_of(seq)
+
+    def are_live(self, seqs: Sequence[int], wall_ms: int) -> list[bool]:
+        oldest = self._living_from(wall_ms)
+        return [key is not None and key >= oldest for key in map(self._tables.key_of, seqs)]
 
     def has(self, digest: bytes) -> bool:
         return self._tables.by_digest(digest) is not None

@@ -45,6 +45,7 @@ _TAG_MASK = 2**20 - 1
 
 # The fields of `Stub` after `seq`.
 _PACKED = struct.Struct("<40sQIqi???")
+_KEY = struct.Struct("40s")
 
 
 class Stub(msgspec.Struct, frozen=True, gc=False):
@@ -197,12 +198,13 @@ class StubTable:
         self.count -= 1
 
     def get(self, seq: int) -> Stub | None:
-        i = bisect_right(self._firsts, seq) - 1
-        if i < 0:
-            return None
-        segment = self._segments[i]
-        at = bisect_left(segment.seqs, seq)
-        return segment.stub(at) if at < len(segment.seqs) and segment.seqs[at] == seq else None
+        segment, at = self._locate(seq)
+        return None if segment is None else segment.stub(at)
+
+    def key_of(self, seq: int) -> bytes | None:
+        """Return the key of a stub without unpacking its other fields."""
+        segment, at = self._locate(seq)
+        return None if segment is None else _KEY.unpack_from(segment.packed, at * _PACKED.size)[0]
 
     def by_digest(self, digest: bytes) -> Stub | None:
         for seq in self._digests.find(hash(digest)):
@@ -244,6 +246,15 @@ class StubTable:
         """Return a sequence number up to which the stubs are older than `floor_ms`, or None if all are."""
         i = self._count_older(floor_ms)
         return self._firsts[i] - 1 if i < len(self._firsts) else None
+
+    def _locate(self, seq: int) -> tuple[_Segment | None, int]:
+        """Return the segment that has this number, if one does, and its index there."""
+        i = bisect_right(self._firsts, seq) - 1
+        if i < 0:
+            return None, 0
+        segment = self._segments[i]
+        at = bisect_left(segment.seqs, seq)
+        return (segment if at < len(segment.seqs) and segment.seqs[at] == seq else None), at
 
     def _count_older(self, floor_ms: int) -> int:
         return bisect_left(self._segments, floor_ms, key=lambda segment: segment.peak_ms)

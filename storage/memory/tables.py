@@ -96,6 +96,12 @@ class Tables:
         stub = self.stubs.get(seq)
         return None if stub is None else self._entry(stub)
 
+    def key_of(self, seq: int) -> bytes | None:
+        if seq <= self.evicted_seq:
+            return self.stubs.key_of(seq)
+        record = self._log.get(seq)
+        return None if record is None else record.key
+
     def by_keys(self, keys: list[bytes]) -> Iterator[Entry]:
         """Yield the entries for keys that are present."""
         get = self.by_digest if self.stubs.count else self._by_digest.get

@@ -13,7 +13,6 @@ from api.http.params import Query, parse_limit
 from api.http.reply import json_response
 from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
 from api.routes.records import ID
-from node.apps.values.number import number_in
 from node.node import Node
 
 POINTS_DEFAULT: Final = 120
@@ -21,7 +20,7 @@ POINTS_MAX: Final = 1000
 VALUES_MAX: Final = 100_000  # more than a day of one value a second
 
 
-class PointView(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
+class PointView(msgspec.Struct, order=True, omit_defaults=True):
     """The lowest and the highest value in a span of time. `time_stamp` is that of the span's last value.
 
     With the parameter `points`, `first_at`, `low_at` and `high_at` are the time stamps of its first, lowest
@@ -98,17 +97,15 @@ async def _plot(node: Node, name: str, points_max: int) -> PlotView:
     unit: str | None = None
     count = plotted = 0
     # One value beyond the limit shows whether there are more.
-    for piece in node.series.history_slices(name, count_max=VALUES_MAX + 1):
-        for record in piece:
+    for piece in node.series.reading_slices(name, VALUES_MAX + 1):
+        for time_ms, value, its_unit in piece:
             count += 1
-            number = number_in(record.raw)
-            if number is None or count > VALUES_MAX:
+            if its_unit is None or count > VALUES_MAX:
                 continue
-            value, its_unit = number
             if unit is None:
                 unit = its_unit
             if its_unit == unit:
-                spans.add(record.time_stamp, value)
+                spans.add(time_ms, value)
                 plotted += 1
         await trio.lowlevel.checkpoint()
     left_out = min(count, VALUES_MAX) - plotted
@@ -136,14 +133,13 @@ class Spans:
 
     def _merge(self, point: PointView) -> None:
         key = point.time_stamp // self._span_ms
-        old = self._points.get(key, point)
-        lowest = old if (old.low, old.low_at) < (point.low, point.low_at) else point
-        highest = old if (-old.high, old.high_at) < (-point.high, point.high_at) else point
-        self._points[key] = PointView(
-            time_stamp=max(old.time_stamp, point.time_stamp),
-            low=lowest.low,
-            high=highest.high,
-            first_at=min(old.first_at, point.first_at),
-            low_at=lowest.low_at,
-            high_at=highest.high_at,
-        )
+        span = self._points.setdefault(key, point)
+        # This runs for each value, and a call of `max` or `min` would take several times as long.
+        if point.time_stamp > span.time_stamp:
+            span.time_stamp = point.time_stamp
+        if point.first_at < span.first_at:
+            span.first_at = point.first_at
+        if point.low <= span.low and (point.low < span.low or point.low_at <= span.low_at):
+            span.low, span.low_at = point.low, point.low_at
+        if point.high >= span.high and (point.high > span.high or point.high_at <= span.high_at):
+            span.high, span.high_at = point.high, point.high_at

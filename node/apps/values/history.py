@@ -1,10 +1,11 @@
-"""The records of one series in order of rank, as 25 bytes each. The store has their texts."""
+"""The records of one series in order of rank, as 34 bytes each. The store has their texts."""
 
 import struct
 from collections.abc import Iterator
 from typing import Final
 
 from node.apps.packed_set import PackedSet
+from node.apps.values.number import number_in
 from validator import Record
 from validator.manifest import FILE_TYPE
 from validator.series import Rank, is_notice, is_planned, rank_of
@@ -16,8 +17,14 @@ FILE: Final = 4
 
 # The time of the rank, the beginning of the digest, the sequence number and the flags.
 Entry = tuple[int, bytes, int, int]
-_ENTRY: Final = struct.Struct(">Q8sQB")
+_ENTRY: Final = struct.Struct(">Q8sQB9x")
+# The same, followed by the value's number and the index of its unit, so that a plot needs no rows.
+NumberEntry = tuple[int, bytes, int, int, float, int]
+_NUMBER_ENTRY: Final = struct.Struct(">Q8sQBdB")
 _RANK: Final = struct.Struct(">Q8s")
+
+# The index of a unit has one byte.
+UNITS_MAX: Final = 256
 
 
 class History:
@@ -26,22 +33,33 @@ class History:
     Attributes:
         last: the record with the highest rank. After that one was removed, it is None until `keep`.
         last_ordinary: the highest one that is no notice, or None if that is not known.
+        units: those that the entries have had. The first is None, for a text that is no number. Once there
+            are `UNITS_MAX`, a number with a further unit counts as such a text.
     """
 
-    __slots__ = ("_entries", "last", "last_ordinary")
+    __slots__ = ("_entries", "last", "last_ordinary", "units")
 
     def __init__(self) -> None:
         self._entries = PackedSet(_ENTRY.size)
         self.last: Record | None = None
         self.last_ordinary: Record | None = None
+        self.units: tuple[str | None, ...] = (None,)
 
     def __len__(self) -> int:
         return len(self._entries)
 
+    @property
+    def had_number(self) -> bool:
+        return len(self.units) > 1
+
     def add(self, seq: int, record: Record) -> None:
         time_ms, digest = rank_of(record)
         flags = _flags_of(record)
-        entry = _ENTRY.pack(time_ms, digest, seq, flags)
+        number, unit = number_in(record.raw) or (0.0, None)
+        if unit not in self.units and len(self.units) < UNITS_MAX:
+            self.units += (unit,)
+        unit_index = self.units.index(unit) if unit in self.units else 0
+        entry = _NUMBER_ENTRY.pack(time_ms, digest, seq, flags, number, unit_index)
         rank = entry[: _RANK.size]
         if rank > self._entries.last():
             self.last = record
@@ -69,6 +87,11 @@ class History:
         """Yield the entries that rank below `before`, highest first."""
         below = None if before is None else _RANK.pack(*before)
         return map(_ENTRY.unpack, self._entries.descending(below))
+
+    def number_entries(self, before: Rank | None) -> Iterator[NumberEntry]:
+        """Yield the entries like `entries`, with their numbers."""
+        below = None if before is None else _RANK.pack(*before)
+        return map(_NUMBER_ENTRY.unpack, self._entries.descending(below))
 
 
 def _flags_of(record: Record) -> int:

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 
 from node.admission import is_hidden
 from node.apps.values.history import History
-from node.apps.values.number import number_in
 from storage import StoreReader
 from validator import Record
 from validator.series import ending_of, has_series, name_of, rank_of
@@ -21,7 +20,6 @@ class RestoredValues:
 
     Attributes:
         deletes: the records with `ends: delete`.
-        numeric: the names that have had a number.
     """
 
     def __init__(self) -> None:
@@ -30,7 +28,6 @@ class RestoredValues:
     def clear(self) -> None:
         self.values: Members = {}
         self.deletes: Members = {}
-        self.numeric = set[str]()
 
     def add(self, records: Mapping[int, Record]) -> None:
         for seq, record in records.items():
@@ -40,8 +37,6 @@ class RestoredValues:
             if name not in members:
                 members[name] = History()
             members[name].add(seq, record)
-            if members is self.values and name not in self.numeric and number_in(record.raw):
-                self.numeric.add(name)
 
     def discard(self, record: Record) -> None:
         members = members_for(record, self.values, self.deletes)

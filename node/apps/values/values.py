@@ -10,7 +10,7 @@ so a method that returns records may raise `StoreUnreadable` unless it says that
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import merge
-from itertools import islice, takewhile
+from itertools import compress, islice, takewhile
 from typing import Protocol
 
 from eventbus import Event, EventBus, RecordExpired, RecordLost, RecordStored, RecordSuperseded
@@ -18,7 +18,7 @@ from node.admission import Admission, is_hidden
 from node.admission.hooks import AdmissionHooks
 from node.application import Application
 from node.apps.reading import if_readable
-from node.apps.values.history import FILE, NOTICE, PLANNED, Entry, History
+from node.apps.values.history import FILE, NOTICE, PLANNED, UNITS_MAX, Entry, History
 from node.apps.values.number import number_in
 from node.apps.values.restored import Members, RestoredValues, members_for, read_values
 from node.names.sorted_names import SortedNames
@@ -31,6 +31,9 @@ __all__ = ["Values", "name_of", "rank_of"]
 
 # Entries that are read or checked before other tasks get a turn.
 SLICE_VALUES = 500
+
+# A value's time stamp, number and unit. The unit is None if the text is no number.
+Reading = tuple[int, float, str | None]
 
 
 class ValueHooks(Protocol):
@@ -65,7 +68,7 @@ class Values(Application, AdmissionHooks):
         self._values = restored.values
         self._deletes = restored.deletes
         self._names = SortedNames(self._values)
-        self._numeric = SortedNames(restored.numeric & self._values.keys())  # those that have had a number
+        self._numeric = SortedNames(name for name, history in self._values.items() if history.had_number)
         bus.listen(self._on_events, self.part, first=True)
         admission.add_hooks(self, self.part)
 
@@ -140,6 +143,29 @@ class Values(Application, AdmissionHooks):
                 return
             before = lowest
             left -= len(records)
+
+    def reading_slices(self, name: str, count_max: int) -> Iterator[list[Reading]]:
+        """Yield the numbers of the values that `history_slices` yields.
+
+        It needs no disk, unless the name is also an id or the series has had too many units.
+        """
+        history = self._values.get(name)
+        if history is None or len(history.units) == UNITS_MAX or self.plain(name) is not None:
+            for records in self.history_slices(name, count_max=count_max):
+                yield list(map(_reading_of, records))
+            return
+        before, left = None, count_max
+        while entries := list(islice(history.number_entries(before), min(left, SLICE_VALUES))):
+            # The index still has the values that have just expired, and those that were lost.
+            lives = self._reader.are_live([entry[2] for entry in entries], self._wall_ms())
+            readings: list[Reading] = []
+            for time_ms, _, seq, flags, number, unit_index in compress(entries, lives):
+                if flags & PLANNED:  # Its time stamp differs from its rank, and it stays in memory.
+                    readings += map(_reading_of, self._read([seq]))
+                else:
+                    readings.append((time_ms, number, history.units[unit_index]))
+            yield readings
+            before, left = entries[-1][:2], left - len(readings)
 
     def notices(self, name: str, among: int) -> Iterator[Record]:
         """Yield the notices among so many of the newest values, newest first. Needs no disk."""
@@ -299,13 +325,15 @@ class Values(Application, AdmissionHooks):
         if members is None or not self._store.has(record.digest):
             return
         name = name_of(record)
-        if members is self._values and name not in self._numeric and number_in(record.raw):
-            self._numeric.add(name)
         if name not in members:
             members[name] = History()
             if members is self._values:
                 self._names.add(name)
-        members[name].add(seq, record)
+        history = members[name]
+        had_number = history.had_number
+        history.add(seq, record)
+        if not had_number and history.had_number and members is self._values:
+            self._numeric.add(name)
 
     def add_hooks(self, hooks: ValueHooks) -> None:
         self._hooks.append(hooks)
@@ -331,3 +359,8 @@ class Values(Application, AdmissionHooks):
             if members is self._values:
                 self._names.discard(name)
                 self._numeric.discard(name)
+
+
+def _reading_of(record: Record) -> Reading:
+    number, unit = number_in(record.raw) or (0.0, None)
+    return record.time_stamp, number, unit
