@@ -103,7 +103,7 @@ class BenchCluster(Cluster):
         arguments += ["--multicast", self.group if multicast else "off", *self.options, *options]
         if self.folder is not None:
             arguments += ["--data-dir", str(self.folder / str(port))]
-        node = self.kind(arguments, port, login=self.login).start()
+        node = self.kind(arguments, port, code=self.code, login=self.login).start()
         self.nodes.append(node)
         return node
 
@@ -136,13 +136,14 @@ class Totals:
 
 @contextlib.contextmanager
 def bench_cluster(
-    *options: str, durable: bool = False, closed: bool = False
+    *options: str, durable: bool = False, closed: bool = False, release: str = ""
 ) -> Generator[BenchCluster, None, None]:
     """A cluster whose nodes are profiled if `BENCH_PROFILE` is set.
 
     Args:
         durable: give each node a data directory.
         closed: give them that, and also HTTPS, a cluster key and a named token. Clients need `login`.
+        release: run this earlier release instead of the checkout.
     """
     with tempfile.TemporaryDirectory(prefix="dayfly-bench-") as folder:
         login, closing_options = write_secrets(Path(folder)) if closed else (NO_LOGIN, [])
@@ -151,6 +152,8 @@ def bench_cluster(
         made.login = login
         if durable or closed:
             made.folder = Path(folder)
+        if release:
+            made.code = _compiled(release, Path(folder, "code"))
         try:
             yield made
         finally:
@@ -162,10 +165,15 @@ def release_cluster(release: str, *options: str) -> Generator[Cluster, None, Non
     """A cluster that runs an earlier release, or this checkout if `release` is empty."""
     with tempfile.TemporaryDirectory() as folder, (cluster if release else bench_cluster)(*options) as made:
         if release:
-            made.code = unpack(Path(folder), release)
-            # Otherwise the first node would spend time and memory on compiling.
-            compileall.compile_dir((made.code / "dayfly").resolve(), quiet=2)
+            made.code = _compiled(release, Path(folder))
         yield made
+
+
+def _compiled(release: str, folder: Path) -> Path:
+    """Unpack a release and compile it, or its first node would spend time and memory on that."""
+    code = unpack(folder, release)
+    compileall.compile_dir((code / "dayfly").resolve(), quiet=2)
+    return code
 
 
 @contextlib.contextmanager

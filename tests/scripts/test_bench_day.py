@@ -1,4 +1,4 @@
-"""Run each part of the bench `day`, and the bench `mixed`, with few records."""
+"""Run each part of the bench `day`, and the benches `mixed` and `reads`, with few records."""
 
 import json
 import os
@@ -84,3 +84,15 @@ def test_mixed_measures_each_load_alone_and_together():
         assert 0 < together_ms <= figures[f"{load}_together_p99_ms"]
         assert figures[f"{load}_together_ratio"] == pytest.approx(together_ms / alone_ms)
     assert figures["posts_together_per_s"] > 0
+
+
+@pytest.mark.heavy
+def test_reads_are_compared_with_a_release():
+    require_history("0.10.0")
+    ended = bench("reads", "--records=2000", "--release=0.10.0", "--json", timeout_s=250)
+    assert ended.returncode == 0, ended.stderr
+    lines = [line for line in map(json.loads, ended.stdout.splitlines()) if "median" in line]
+    figures = {(line["bench"], line["case"]): line["median"] for line in lines}
+    for name in ("values-26, first_page", "values-26, plot", "logs, rare_word"):
+        old, new = figures[f"reads, {name}", "0.10.0"], figures[f"reads, {name}", "dayfly"]
+        assert new["cpu_ms_ratio"] == pytest.approx(new["cpu_ms"] / old["cpu_ms"])

@@ -3,6 +3,7 @@
 import shutil
 from collections.abc import Iterator, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import click
@@ -75,8 +76,10 @@ def day(
 @click.option(
     "--seconds", default=12, show_default=True, type=click.IntRange(1), help="For each of the six stages."
 )
+@click.option("--together", is_flag=True, help="Run only the last stage, with all loads together.")
+@beside_release
 @reported
-def mixed(records: int, subscribers: int, seconds: int, **report: Any) -> None:
+def mixed(records: int, subscribers: int, seconds: int, together: bool, release: str, **report: Any) -> None:
     """Measure readers and writers on one closed node, alone and together.
 
     \b
@@ -91,7 +94,38 @@ def mixed(records: int, subscribers: int, seconds: int, **report: Any) -> None:
     """
     from scripts.benches.day.mixed import measure_mixed  # It needs the packages for tests.
 
-    run_cases("mixed", [Case("closed", partial(measure_mixed, records, subscribers, seconds))], **report)
+    measure = partial(measure_mixed, records, subscribers, seconds, alone=not together)
+    cases = [Case(release, partial(measure, release=release))] if release else []
+    compared = ("pages_together_p50_ms", "posts_together_p99_ms") if release else ()
+    run_cases("mixed", [*cases, Case("closed", measure)], compared=compared, **report)
+
+
+@bench.command()
+@click.option("--records", default=300_000, show_default=True, type=click.IntRange(100, 15_000_000))
+@click.option("--only", type=click.Choice(["values", "logs"]), help="Measure only one of the two stores.")
+@click.option("--sensors", default=26, show_default=True, type=click.IntRange(2))
+@click.option(
+    "--journals",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Keep the stores' journals in this folder, and reuse them. Their records expire after four hours.",
+)
+@beside_release
+@reported
+def reads(
+    records: int, only: str | None, sensors: int, journals: Path | None, release: str, **report: Any
+) -> None:
+    """Measure a node's CPU time for reads of a whole day, which it has loaded from its disk.
+
+    \b
+    values  the dashboard's first page, a plot, and posts of further values
+    logs    searches for a rare and a common word, and a whole listing
+
+    With --release, the nodes take turns at each request, and must give the same answer.
+    """
+    from scripts.benches.day.reads import run_reads  # It needs the packages for tests.
+
+    for kind in [only] if only else ["values", "logs"]:
+        run_reads(f"values-{sensors}" if kind == "values" else kind, records, journals, release, **report)
 
 
 def _tables(

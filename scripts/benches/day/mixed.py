@@ -183,10 +183,13 @@ def _connections(port: int, login: Login) -> Generator[Callable[[], Connection]]
         connection.close()
 
 
-def measure_mixed(records: int, subscribers: int, seconds: float, step: Step) -> Figures:
-    stages = [*(("alone", (name,)) for name in LOADS), ("together", LOADS)]
+def measure_mixed(
+    records: int, subscribers: int, seconds: float, step: Step, *, release: str = "", alone: bool = True
+) -> Figures:
+    alone_loads = LOADS if alone else ()
+    stages = [*(("alone", (name,)) for name in alone_loads), ("together", LOADS)]
     figures: dict[str, float] = {}
-    with bench_cluster(*RAISED_LIMITS, closed=True) as made:
+    with bench_cluster(*RAISED_LIMITS, closed=True, release=release) as made:
         step("filling the node", 0.0)
         port = made.add(multicast=False).wait_ready().port
         with closing(Connection(port, made.login, "127.0.0.1")) as connection:
@@ -206,7 +209,7 @@ def measure_mixed(records: int, subscribers: int, seconds: float, step: Step) ->
                 figures[f"{load.name}_{stage}_p99_ms"] = percentile(load.times_s, 99) * 1000
                 if load.name == "posts":
                     figures[f"posts_{stage}_per_s"] = len(load.times_s) / (time.monotonic() - began_s)
-    for name in LOADS:
+    for name in alone_loads:
         figures[f"{name}_together_ratio"] = (
             figures[f"{name}_together_p50_ms"] / figures[f"{name}_alone_p50_ms"]
         )
