@@ -54,6 +54,13 @@ class Application:
         """Return the current value of a series, for listings that leave out the older values."""
         return None
 
+    def current_values(self, names_max: int) -> list[Record] | None:
+        """Return all records with the attribute `series` that `newest` may return, or None if not known.
+
+        A listing then reads no other value. With more than `names_max` names, return None.
+        """
+        return None
+
     def is_shared(self, record: Record) -> bool:
         """Return whether another record may have this one's name. If not, a listing needs no `newest`."""
         return False

@@ -49,6 +49,7 @@ from node.version import VERSION
 from storage import (
     READ_BYTES,
     Kind,
+    Sieve,
     Store,
     StoreLimits,
     StoreStatistics,
@@ -61,7 +62,7 @@ from validator.name_filter import NameFilter
 from validator.series_note import SeriesNote, note_id, read_note
 
 # `api` does not import `storage`, and gets these names here.
-__all__ = ["READ_BYTES", "Core", "StoreUnreadable", "data_dir_of"]
+__all__ = ["READ_BYTES", "Core", "Sieve", "StoreUnreadable", "data_dir_of"]
 
 _Application = TypeVar("_Application", bound=Application)
 
@@ -448,6 +449,20 @@ class Core(StoreReplica):
                 return record
         return None
 
+    def current_values(self, names_max: int) -> list[Record] | None:
+        """Return the result of the first application that knows `Application.current_values`, or None."""
+        for application in self._applications:
+            try:
+                records = application.current_values(names_max)
+            except StoreUnreadable:
+                return None  # The caller then asks `newest`, and only for the names that it needs.
+            except Exception as error:
+                self.bus.guard.note_failure(application.part, error)
+                return None
+            if records is not None:
+                return records
+        return None
+
     def is_shared(self, record: Record) -> bool:
         """Return whether another record may have this one's name. Unlike `newest`, it reads no disk."""
         for application in self._applications:
@@ -519,6 +534,15 @@ class Core(StoreReplica):
         )
         leave_out = is_reserved if tombstones else is_hidden
         return [(seq, None if leave_out(record) else record) for seq, record in arrived]
+
+    def arrivals_at(
+        self, seqs: Sequence[int], *, tombstones: bool, bytes_max: int
+    ) -> list[tuple[int, Record | None]]:
+        """Return pairs like `arrivals` for one or more of the first numbers. Gone records are None too."""
+        records = self.reader.by_seqs(seqs, self.wall_ms(), bytes_max)
+        leave_out = is_reserved if tombstones else is_hidden
+        pairs = zip(seqs, records, strict=False)
+        return [(seq, None if record is None or leave_out(record) else record) for seq, record in pairs]
 
     def arrivals_tag(self) -> str:
         """Return a cache validator that changes with each arrival, expiry and restart."""

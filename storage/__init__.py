@@ -22,6 +22,7 @@ from storage.data_dir import PEERS_NAME, DataDir, StoreUnusable
 from storage.durability import Durability, JournalReport, Writer
 from storage.index import Index, IndexWindow
 from storage.journal.restore import OnProgress
+from storage.journal.sieve import Sieve
 from storage.journal.store import JournalBehind, JournalStore
 from storage.journal.writer import JournalWriter
 from storage.memory.store import MemoryStore
@@ -46,6 +47,7 @@ __all__ = [
     "MemoryStore",
     "OnProgress",
     "RestoreListener",
+    "Sieve",
     "Store",
     "StoreFull",
     "StoreLimits",

@@ -8,11 +8,13 @@ beside steady posts. It notes the newest record when it begins, by sequence numb
 with the slice that reaches that record. So it finishes even if posts arrive faster than it reads.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from storage.base import READ_BYTES, Kind, Store, candidates_of
+from storage.journal.sieve import Sieve, sift
 from storage.journal.store import JournalStore
 from storage.memory.store import SEARCHED_RECORDS_MAX, MemoryStore
+from storage.memory.tables import Tables
 from storage.memory.young import YoungSum
 from validator import Record
 
@@ -32,6 +34,16 @@ class StoreReader:
     def trouble(self) -> str:
         """Why some records cannot be read, or ""."""
         return self._journal.read_error if self._journal else ""
+
+    @property
+    def evicted_seq(self) -> int:
+        """The sequence number up to which records have left memory, or 0."""
+        return self._journal.tables.evicted_seq if self._journal else 0
+
+    def sift(self, sieve: Sieve) -> Iterator[list[bytes]]:
+        """Yield the keys of a search's candidates (see `storage/journal/sieve.py`). It needs a journal."""
+        assert self._journal is not None
+        return sift(sieve, self._journal.tables.keys, self._journal.rows)
 
     def page(
         self, after: bytes, wall_ms: int, count_max: int, bytes_max: int | None = READ_BYTES
@@ -139,6 +151,36 @@ class StoreReader:
             young.add(record for _, record in page)
             seq = page[-1][0]
         return 0, 0
+
+    # --- indexes, which need `has_indexes`, read no rows, and include expired records -------------------
+
+    @property
+    def has_indexes(self) -> bool:
+        return isinstance(self._store, MemoryStore)
+
+    def seqs(self, within: range, prefixes: tuple[str, ...]) -> list[int]:
+        """Return the ascending sequence numbers in a range that `candidates` would read for the prefixes."""
+        return self._tables.seqs(within, prefixes)
+
+    def value_seqs(self, within: range) -> set[int]:
+        """Return the sequence numbers in a range whose records have a series and are no clear or delete."""
+        return self._tables.value_seqs(within)
+
+    def tombstone_seqs(self, within: range) -> list[int]:
+        return self._tables.tombstone_seqs(within)
+
+    def seqs_of(self, keys: list[bytes]) -> list[int]:
+        """Return the sequence numbers of those records that are held."""
+        return self._tables.seqs_of(keys)
+
+    def older_until(self, floor_ms: int) -> int:
+        """Return a sequence number up to which all records are stamped before `floor_ms`."""
+        return self._tables.older_until(floor_ms)
+
+    @property
+    def _tables(self) -> Tables:
+        assert isinstance(self._store, MemoryStore)
+        return self._store.tables
 
     def _by_seq(self, seq: int, wall_ms: int) -> Record | None:
         return dict(self._store.arrivals(seq - 1, wall_ms, 1)).get(seq)

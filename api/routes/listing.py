@@ -1,7 +1,4 @@
-"""`GET /v1/records`: pages of JSON or streamed NDJSON, with long polling. The list of files shares this code.
-
-`lock` is the one of `Selection.piece`.
-"""
+"""`GET /v1/records`: pages of JSON or streamed NDJSON, with long polling. The list of files uses it too."""
 
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, closing
@@ -25,7 +22,7 @@ from api.http.response_reservation import current_reservation, no_room
 from api.http.send_budget import SMALL_BYTES_MAX
 from api.openapi.declare import JSON, NDJSON, NOT_MODIFIED, TEXT, Parameter, ResponseDoc, operation
 from api.routes.catching_up import PREFER, require_ready_if_preferred
-from api.routes.selection import Selection
+from api.routes.selection import Scan, Selection, Turns
 from node.core import Core
 from node.schema.json_lines import encode_line
 from validator import Record
@@ -113,7 +110,7 @@ _list = operation(
 
 def make_blueprint(feeds: Feeds) -> Blueprint:
     routes = Blueprint("listing", __name__)
-    lock = trio.Lock()
+    turns = Turns()
 
     @routes.get("/v1/records")
     @needs(Need.READ)
@@ -122,7 +119,7 @@ def make_blueprint(feeds: Feeds) -> Blueprint:
         """List records in the order in which they arrived at this node, or find some of them.
 
         The answer is a page of JSON, or NDJSON if the client asks for that."""
-        return await answer_list(feeds, lock, ListKind(record_view, PageView))
+        return await answer_list(feeds, turns, ListKind(record_view, PageView))
 
     return routes
 
@@ -131,7 +128,7 @@ def listing_type() -> str:
     return NDJSON if request.accept_mimetypes.best_match([JSON, NDJSON]) == NDJSON else JSON
 
 
-async def answer_list(feeds: Feeds, lock: trio.Lock, of: ListKind) -> Response:
+async def answer_list(feeds: Feeds, turns: Turns, of: ListKind) -> Response:
     await require_ready_if_preferred(feeds.node)
     kind = listing_type()
     query = Query(request.query_string)
@@ -139,7 +136,7 @@ async def answer_list(feeds: Feeds, lock: trio.Lock, of: ListKind) -> Response:
     selection = replace(_selection(feeds, query, tombstones=kind == JSON), only_files=of.only_files)
     if not of.only_files:
         selection = replace(selection, names=requested_names(query))
-    listing = Listing(feeds, selection, lock, of)
+    listing = Listing(feeds, selection, turns, of)
     wait = query.get("wait")
     wait_s = parse_wait_s("wait", wait) if wait else 0.0
     if wait_s:
@@ -191,12 +188,12 @@ def _headers(node: Core, position: Position, kind: str) -> dict[str, str]:
 class Listing:
     """One request for a list. It holds room for a large answer from the moment that it begins to make one."""
 
-    def __init__(self, feeds: Feeds, selection: Selection, lock: trio.Lock, of: ListKind) -> None:
+    def __init__(self, feeds: Feeds, selection: Selection, turns: Turns, of: ListKind) -> None:
         self._of = of
         self.selection = selection
         self._feeds = feeds
         self._node = feeds.node
-        self._lock = lock
+        self._turns = turns
         self._scope = request.scope
         self._reservation = current_reservation()
         self._poll_end_s: float | None = None
@@ -211,7 +208,7 @@ class Listing:
         """Return None as soon as the page outgrows the room."""
         records, retracted = list[msgspec.Raw](), list[msgspec.Raw]()
         seq, size, more = self.selection.start_seq, 0, False
-        async with aclosing(self.selection.records(self._node, self._lock)) as found:
+        async with aclosing(self.selection.records(self._node, self._turns, limit)) as found:
             async for next_seq, record in found:
                 if record is not None:
                     count = len(records) + len(retracted)
@@ -231,9 +228,9 @@ class Listing:
     async def lines(self, limit: int) -> AsyncGenerator[bytes]:
         """Yield NDJSON in pieces. An empty piece lets the server notice that the client has gone."""
         seq: int | None = self.selection.start_seq
-        end_seq = self._node.store_statistics().seq
+        scan = Scan(self.selection, self._node, self._turns, limit)
         while seq is not None and limit > 0:
-            piece, count, next_seq = await self._lines_after(seq, end_seq, limit)
+            piece, count, next_seq = await self._lines_after(scan, seq, limit)
             if self._reservation.resize(len(piece)):
                 yield piece
                 del piece
@@ -242,9 +239,9 @@ class Listing:
                 del piece
                 await self._wait_for_room()
 
-    async def _lines_after(self, seq: int, end_seq: int, limit: int) -> tuple[bytes, int, int | None]:
+    async def _lines_after(self, scan: Scan, seq: int, limit: int) -> tuple[bytes, int, int | None]:
         """Return a piece, the number of its lines, and the `seq` to continue from (None at the end)."""
-        found, last_seq, is_last = await self.selection.piece(self._node, self._lock, seq, end_seq)
+        found, last_seq, is_last = await scan.piece(seq)
         next_seq = None if is_last else last_seq
         lines: list[bytes] = []
         size = 0
@@ -288,7 +285,7 @@ class Listing:
     async def _skip(self) -> bool:
         """Advance past records that do not match. Return whether one matches."""
         seq, has_match = self.selection.start_seq, False
-        async with aclosing(self.selection.records(self._node, self._lock)) as found:
+        async with aclosing(self.selection.records(self._node, self._turns, limit=0)) as found:
             async for next_seq, record in found:
                 if record is not None:
                     has_match = True

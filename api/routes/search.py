@@ -5,9 +5,10 @@ import unicodedata
 
 import trio
 
+from node.core import Sieve
 from node.inputs.priority import PRIORITIES, priority_level
 from validator import Record
-from validator.series import name_of
+from validator.series import WHOLE, name_of
 
 # About 1 ms to search, with accented letters. A whole record of 1 MiB would take 17 ms.
 PIECE_CHARS = 64 * 1024
@@ -22,6 +23,17 @@ _SHOWN_ATTRIBUTES = ("title", "tags", "click", "attach", "filename")
 # decomposed into four characters, which leaves room for separators.
 _OVERLAP_CHARS = 2048
 
+# A word that is found in a record lies within one of its fields. So it has no slash, at which a name joins
+# the id and the label, and no separator.
+_ASCII_WORD = re.compile(r"[a-z0-9.@-]+")
+# Each further word costs SQLite time, and rules out few more records.
+_SIEVE_WORDS_MAX = 4
+# All other characters that folding turns into ASCII letters: ß, the Kelvin sign, ligatures and the like.
+FOLDS_TO_ASCII = (
+    "\xdf\u0130\u0149\u017f\u01f0\u1e96\u1e97\u1e98\u1e99\u1e9a\u1e9e\u212a"
+    "\ufb00\ufb01\ufb02\ufb03\ufb04\ufb05\ufb06"
+)
+
 
 class Search:
     """A phrase that matches in any case, composed or decomposed, and with any kind of space.
@@ -32,6 +44,7 @@ class Search:
 
     def __init__(self, phrase: str, *, is_loose: bool) -> None:
         self._phrase = _folded(phrase, phrase)
+        self._is_loose = is_loose
         self._text_of = _shown_text if is_loose else _plain_text
         self._spaced = _SEPARATORS.sub(" ", self._phrase)
         # Without words, the phrase must match as it is.
@@ -47,6 +60,20 @@ class Search:
                 return True
             await trio.lowlevel.checkpoint()
         return False
+
+    def sieve(self) -> Sieve | None:
+        """Return a condition that every match meets, or None if the phrase has no ASCII word."""
+        words = sorted(_ASCII_WORD.findall(self._phrase), key=len, reverse=True)[:_SIEVE_WORDS_MAX]
+        if not words:
+            return None
+        used = set("".join(words))
+        letters = "".join(letter for letter in FOLDS_TO_ASCII if not used.isdisjoint(letter.casefold()))
+        label_parts: list[str] = []  # What the loose search finds there is spelled differently in the label.
+        if self._is_loose:
+            label_parts.append(f"series: {WHOLE}")
+            if any(word in priority for word in words for priority in PRIORITIES):
+                label_parts.append("priority: ")
+        return Sieve(tuple(words), letters, tuple(label_parts))
 
     def _is_in(self, text: str) -> bool:
         text = _folded(text, self._phrase)

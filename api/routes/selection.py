@@ -4,6 +4,7 @@ A scan ends by the rule in `storage/reader.py`, unless a record may have been re
 then goes on to the replacement: to the winner of a conflict, or with `only_newest` to the newest record.
 """
 
+import sys
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from functools import cache, partial
@@ -16,6 +17,7 @@ from api.feeds.backlog import Backlog
 from api.feeds.cursor import Position
 from api.feeds.names import belongs_to
 from api.routes.search import PIECE_CHARS, Search
+from api.routes.shortcuts import CurrentValues, Progress, RarePhrase, Shortcut
 from node.core import Core
 from validator import Record
 from validator.manifest import manifest_of
@@ -24,8 +26,28 @@ from validator.series import ending_of, is_readable, name_of
 
 PIECE_RECORDS = 500
 
+# A scan begins with so many small pieces, which are enough for a page of 100 records or a long poll.
+SMALL_PIECES = 2
+SMALL_PIECE_RECORDS = 64
+
+# So many small pieces run in one pass of the event loop. Without a bound, a crowd of polls would delay posts.
+SMALL_PIECES_AT_ONCE = 8
+
 # Records with their sequence numbers.
 Matches = list[tuple[int, Record]]
+# The same, with None for a record that is hidden or skipped.
+Arrived = list[tuple[int, Record | None]]
+
+
+class Turns:
+    """The queues that requests share, so that many scans delay other tasks little more than one does.
+
+    Small pieces have a queue of their own, so that a short read does not wait for a piece of each long one.
+    """
+
+    def __init__(self) -> None:
+        self.small = trio.Semaphore(SMALL_PIECES_AT_ONCE)
+        self.large = trio.Lock()
 
 
 class Piece(NamedTuple):
@@ -70,104 +92,148 @@ class Selection:
         return position.after_seq if position.before_seq is None else position.before_seq
 
     @property
-    def _selects_names(self) -> bool:
+    def selects_names(self) -> bool:
         return self.only_newest or self.is_loose
 
-    async def records(self, node: Core, lock: trio.Lock) -> AsyncGenerator[tuple[int, Record | None]]:
+    async def records(
+        self, node: Core, turns: Turns, limit: int = sys.maxsize
+    ) -> AsyncGenerator[tuple[int, Record | None]]:
         """Yield matches with their sequence numbers, and `(last seq examined, None)` after each piece."""
-        seq, end_seq, is_last = self.start_seq, node.store_statistics().seq, False
+        scan, seq, is_last = Scan(self, node, turns, limit), self.start_seq, False
         while not is_last:
-            found, seq, is_last = await self.piece(node, lock, seq, end_seq)
+            found, seq, is_last = await scan.piece(seq)
             # Records from the disk are copies, which must not stay in memory while the next piece waits.
             found.reverse()
             while found:
                 yield found.pop()
             yield seq, None
 
-    async def piece(self, node: Core, lock: trio.Lock, seq: int, end_seq: int) -> Piece:
-        """Scan the piece that follows `seq`. `end_seq` was the store's newest when the scan began.
 
-        Requests share `lock`, so that parallel scans delay other tasks no more than a single one.
-        """
-        async with lock:
-            found, last_seq = await self._scan(node, seq, end_seq)
+class Scan:
+    """One pass of a `Selection` over the store.
+
+    `limit` is the number of matches that the reader wants. It only helps to choose a shortcut.
+    """
+
+    def __init__(self, selection: Selection, node: Core, turns: Turns, limit: int) -> None:
+        self._selection = selection
+        self._node = node
+        self._turns = turns
+        self._end_seq = node.store_statistics().seq
+        self._pieces = 0
+        self._is_backwards = selection.position.before_seq is not None
+        self._search = Search(selection.search, is_loose=selection.is_loose) if selection.search else None
+        prefixes = selection.prefixes
+        self._id_prefixes = covering_names(prefixes) if selection.selects_names else prefixes
+        self._shortcut = self._choose_shortcut(limit)
+
+    async def piece(self, seq: int) -> Piece:
+        """Scan the piece that follows `seq`. A piece that prepares a shortcut stays at `seq`."""
+        node, is_small = self._node, self._pieces < SMALL_PIECES
+        self._pieces += 1
+        async with self._turns.small if is_small else self._turns.large:
+            rest = self._rest(seq) if self._shortcut and not is_small else range(0)
+            if self._shortcut and rest and self._shortcut.prepare(rest):
+                return Piece([], seq, is_last=False)
+            count = min(SMALL_PIECE_RECORDS, PIECE_RECORDS) if is_small else PIECE_RECORDS
+            found, last_seq = await self._filter(seq, self._read(seq, rest, count))
         if last_seq is None:
             return Piece(found, found[-1][0] if found else seq, is_last=True)
-        end_seq = max(end_seq, node.admission.winner_seq)
-        if self.only_newest:
+        end_seq = max(self._end_seq, node.admission.winner_seq)
+        if self._selection.only_newest:
             end_seq = node.store_statistics().seq
-        return Piece(found, last_seq, is_last=self.position.before_seq is None and last_seq >= end_seq)
+        return Piece(found, last_seq, is_last=not self._is_backwards and last_seq >= end_seq)
 
-    async def _scan(self, node: Core, seq: int, end_seq: int) -> tuple[Matches, int | None]:
-        """Return the matches of one piece, and the last `seq` examined, or None if no record is left."""
-        position, prefixes = self.position, self.prefixes
-        search = Search(self.search, is_loose=self.is_loose) if self.search else None
+    def _choose_shortcut(self, limit: int) -> Shortcut | None:
+        selection, node = self._selection, self._node
+        if selection.names or selection.only_files or not node.reader.has_indexes:
+            return None  # The first two have indexes of their own.
+        if self._search and (sieve := self._search.sieve()):
+            return RarePhrase(node, self._id_prefixes, sieve, limit, selection.tombstones)
+        return CurrentValues(node, self._id_prefixes) if selection.only_newest else None
+
+    def _rest(self, seq: int) -> range:
+        """Return the sequence numbers that follow `seq` and may match, in the order of the scan."""
+        node, position = self._node, self._selection.position
+        floor_ms = max(position.floor_ms, node.wall_ms() - node.config.ttl_ms)
+        old_seq = max(position.after_seq, node.reader.older_until(floor_ms))
+        if self._is_backwards:
+            return range(seq - 1, old_seq, -1)
+        return range(max(seq, old_seq) + 1, node.store_statistics().seq + 1)
+
+    async def _filter(self, seq: int, arrived: Arrived) -> tuple[Matches, int | None]:
+        """Return the matches among the first arrivals, and the last `seq` examined, or None at the end."""
+        selection, node, search = self._selection, self._node, self._search
+        position, prefixes, names = selection.position, selection.prefixes, selection.names
         found: Matches = []
-        floor_ms, backwards = position.floor_ms, position.before_seq is not None
-        last_seq, chars = None, 0
-        arrived = self._candidates(node, seq, end_seq, backwards)
-        newest_of = cache(node.newest) if self.only_newest else None
+        floor_ms, backlog, selects_names = position.floor_ms, selection.backlog, selection.selects_names
+        last_seq, chars, outdated = None, 0, 0
+        newest_of = cache(node.newest) if selection.only_newest else None
         for last_seq, record in arrived:
             if last_seq <= position.after_seq:  # only if the client reads backwards
                 return found, None
             if record is None:
                 continue
-            id_matches = record.id.startswith(prefixes) and is_readable(record, self.readable)
-            if not (id_matches or self._name_matches(record, prefixes)):
+            id_matches = record.id.startswith(prefixes) and is_readable(record, selection.readable)
+            if not (id_matches or (selects_names and name_of(record).startswith(prefixes))):
                 continue
-            if self.names and not belongs_to(node, record, self.names):
+            if names and not belongs_to(node, record, names):
                 continue
             if floor_ms and record.time_stamp < floor_ms:
                 continue
-            if (
-                position.start_ms
-                and self.backlog
-                and self.backlog.predates(position.start_ms, last_seq, record)
-            ):
+            if position.start_ms and backlog and backlog.predates(position.start_ms, last_seq, record):
                 continue
             if record.is_tombstone:
                 if last_seq > position.quiet_until:  # the client never saw records retracted earlier
                     found.append((last_seq, record))
                 continue
             if newest_of and node.is_shared(record) and _is_outdated(record, newest_of):
+                outdated += 1
                 continue
             matches = search is None or await search.matches(record)
-            if matches and (not self.only_files or manifest_of(record)):
+            if matches and (not selection.only_files or manifest_of(record)):
                 found.append((last_seq, record))
             chars += len(record.raw)
             if chars > PIECE_CHARS:
                 break
+        if self._shortcut and last_seq is not None:
+            self._shortcut.note(Progress(abs(last_seq - seq), len(arrived), len(found), outdated))
         return found, last_seq
 
-    def _name_matches(self, record: Record, prefixes: Prefixes) -> bool:
-        return self._selects_names and name_of(record).startswith(prefixes)
+    def _read(self, seq: int, rest: range, count: int) -> Arrived:
+        """Return the next piece, from the shortcut's shortlist if it has one."""
+        shortlist = self._shortcut.shortlist(rest) if self._shortcut and rest else None
+        if shortlist is None:
+            return self._candidates(seq, count)
+        seqs, window = shortlist
+        tombstones = self._selection.tombstones
+        arrived = self._node.arrivals_at(seqs[:count], tombstones=tombstones, bytes_max=PIECE_CHARS)
+        return [*arrived, (window[-1], None)] if len(arrived) == len(seqs) else arrived
 
-    def _candidates(
-        self, node: Core, seq: int, end_seq: int, backwards: bool
-    ) -> list[tuple[int, Record | None]]:
+    def _candidates(self, seq: int, count: int) -> Arrived:
         """Return the next piece. Going forward, the last piece ends at the newest sequence number."""
+        selection, node = self._selection, self._node
         end = node.store_statistics().seq
-        kinds: tuple[Literal["file", "tombstone"], ...] = ("file",) if self.only_files else ()
-        if kinds and self.tombstones:
-            if seq < self.position.quiet_until:
-                end = self.position.quiet_until
+        kinds: tuple[Literal["file", "tombstone"], ...] = ("file",) if selection.only_files else ()
+        if kinds and selection.tombstones:
+            if seq < selection.position.quiet_until:
+                end = selection.position.quiet_until
             else:
                 kinds += ("tombstone",)
-        prefixes = covering_names(self.prefixes) if self._selects_names else self.prefixes
         read = partial(
             node.arrivals,
-            backwards=backwards,
-            tombstones=self.tombstones,
-            prefix=prefixes,
-            names=self.names,
+            backwards=self._is_backwards,
+            tombstones=selection.tombstones,
+            prefix=self._id_prefixes,
+            names=selection.names,
             kinds=kinds,
-            floor_ms=self.position.floor_ms,
+            floor_ms=selection.position.floor_ms,
             bytes_max=PIECE_CHARS,
         )
-        arrived = read(seq, PIECE_RECORDS)
-        if backwards:
+        arrived = read(seq, count)
+        if self._is_backwards:
             return arrived
-        end_moves = self.only_newest or node.admission.winner_seq > end_seq
+        end_moves = selection.only_newest or node.admission.winner_seq > self._end_seq
         if end_moves and arrived and arrived[-1][0] < end:
             # The end of this scan moves, so the piece that has the last candidate must also reach the end.
             arrived += read(arrived[-1][0], 1) or [(end, None)]

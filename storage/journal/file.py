@@ -107,6 +107,12 @@ _NOT_DAMAGE = (
     sqlite3.SQLITE_IOERR_FSYNC,
 )
 
+# Steps of SQLite's virtual machine: about 30 rows.
+_STEPS_BETWEEN_CHECKS = 1_000
+
+# Takes the SQL for a row's label, and returns a condition in SQL with its parameters.
+Condition = Callable[[str], tuple[str, list[str]]]
+
 
 class JournalDamaged(sqlite3.DatabaseError):
     """Damage that our own checks found."""
@@ -224,6 +230,25 @@ class JournalFile:
                     if row[0] != key:
                         raise JournalDamaged("a saved record cannot be found, so the file is damaged")
                     yield self._verified(row)
+
+    def matching(self, first: bytes, last: bytes, condition: Condition, end_s: float) -> bytes:
+        """Return the joined keys from `first` to `last` whose rows meet a condition. No row is verified.
+
+        Raises sqlite3.Error, with SQLITE_INTERRUPT if `time.perf_counter` has passed `end_s`.
+        """
+        version = self._pragma("user_version")
+        where, values = condition("label" if version >= 2 else "x''")
+        # `hex` would add a third to the time. A key that SQLite cut at a NUL would merely be missing.
+        joined = "CAST(group_concat(key, '') AS BLOB)"
+        query = f"SELECT {joined} FROM record WHERE key BETWEEN ? AND ? AND {where}"  # noqa: S608
+        connection = self._connection
+        connection.set_progress_handler(lambda: time.perf_counter() > end_s, _STEPS_BETWEEN_CHECKS)
+        try:
+            ((keys,),) = self._select(query, (first, last, *values)).fetchall()
+        finally:
+            connection.set_progress_handler(None, 0)
+        # The writer may just have added the first labels, which the condition has then not seen.
+        return keys if keys and version == self._pragma("user_version") else b""
 
     def places(self, keys: Sequence[bytes]) -> list[int | None]:
         """Return the saved place for each of these ascending row keys, or None."""
@@ -356,7 +381,7 @@ class JournalFile:
                 self._open.close()
             self._open = None
 
-    def _select(self, query: str, values: Sequence[bytes | int]) -> sqlite3.Cursor:
+    def _select(self, query: str, values: Sequence[bytes | int | str]) -> sqlite3.Cursor:
         try:
             return self._connection.execute(query, values)
         except UnicodeDecodeError as error:

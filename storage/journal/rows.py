@@ -20,7 +20,7 @@ from time import perf_counter
 from cachetools import LRUCache
 
 from storage.base import StoreUnreadable
-from storage.journal.file import JournalFile, row_key
+from storage.journal.file import Condition, JournalFile, row_key
 from storage.memory.stubs import Stub
 from storage.memory.tables import Entry, memory_of
 from validator import Record
@@ -109,6 +109,11 @@ class Rows:
                 if bytes_left <= 0 or perf_counter() > end_s:
                     break
         return records
+
+    def matching(self, first: bytes, last: bytes, condition: Condition, end_s: float) -> bytes:
+        """Return what `JournalFile.matching` does."""
+        with self._file_lock:
+            return self._file.matching(first, last, condition, end_s)
 
     def forget(self, key: bytes) -> None:
         """Drop all that is kept of a record."""

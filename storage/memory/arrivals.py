@@ -107,6 +107,14 @@ class ArrivalLog:
                     if entry[0] < seq:
                         yield entry
 
+    def seqs(self, within: range) -> list[int]:
+        """Return the sequence numbers in an ascending range."""
+        start, stop = within.start, within.stop
+        segments = self._segments[
+            max(bisect_right(self._firsts, start) - 1, 0) : bisect_left(self._firsts, stop)
+        ]
+        return [seq for segment in segments for seq in segment if start <= seq < stop]
+
     def older_until(self, floor_ms: int) -> int:
         """Return a sequence number up to which all records are older than `floor_ms`."""
         return self._firsts[bisect_left(self._peak_ms, floor_ms)] - 1 if self._segments else 0

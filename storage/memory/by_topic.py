@@ -86,6 +86,23 @@ class SeqList:
             while (at := searched.rfind(wanted, 0, at * width) // width) >= 0:
                 yield seqs[at]
 
+    def within(self, numbers: range, tag: int = 0) -> list[int]:
+        """Return the numbers in an ascending range that have this tag or subtag."""
+        width = 1 if tag < _SUBTAG_MIN else 2
+        wanted = tag.to_bytes(width)
+        found: list[int] = []
+        first = max(bisect_right(self._firsts, numbers.start) - 1, 0)
+        for seqs, tags, subtags in self.segments[first : bisect_left(self._firsts, numbers.stop)]:
+            searched = tags if width == 1 else subtags
+            at, end = bisect_left(seqs, numbers.start), bisect_left(seqs, numbers.stop)
+            if searched.count(wanted, at * width, end * width) == end - at:
+                found += seqs[at:end]
+                continue
+            while (at := searched.find(wanted, at * width, end * width) // width) >= 0:
+                found.append(seqs[at])
+                at += 1
+        return found
+
     def with_subtags(self, wanted: Iterable[int], seq: int, backwards: bool) -> Iterator[int]:
         """Yield like `after` or `before` what `PackedSearch` finds. Every number must have a subtag.
 

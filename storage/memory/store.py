@@ -66,6 +66,11 @@ class MemoryStore:
         self._exempt_records = self._exempt_bytes = 0
 
     @property
+    def tables(self) -> Tables:
+        """For `StoreReader`, which does not change them."""
+        return self._tables
+
+    @property
     def trouble(self) -> str:
         return ""
 
@@ -173,11 +178,11 @@ class MemoryStore:
         return self._load_live(map(self._tables.by_seq, seqs), wall_ms, bytes_max)
 
     def key_of(self, seq: int) -> bytes | None:
-        return self._tables.key_of(seq)
+        entry = self._tables.by_seq(seq)
+        return None if entry is None else entry.key
 
     def are_live(self, seqs: Sequence[int], wall_ms: int) -> list[bool]:
-        oldest = self._living_from(wall_ms)
-        return [key is not None and key >= oldest for key in map(self._tables.key_of, seqs)]
+        return self._tables.are_live(seqs, self._living_from(wall_ms))
 
     def has(self, digest: bytes) -> bool:
         return self._tables.by_digest(digest) is not None

@@ -198,13 +198,28 @@ class StubTable:
         self.count -= 1
 
     def get(self, seq: int) -> Stub | None:
-        segment, at = self._locate(seq)
-        return None if segment is None else segment.stub(at)
+        i = bisect_right(self._firsts, seq) - 1
+        if i < 0:
+            return None
+        segment = self._segments[i]
+        at = bisect_left(segment.seqs, seq)
+        return segment.stub(at) if at < len(segment.seqs) and segment.seqs[at] == seq else None
 
-    def key_of(self, seq: int) -> bytes | None:
-        """Return the key of a stub without unpacking its other fields."""
-        segment, at = self._locate(seq)
-        return None if segment is None else _KEY.unpack_from(segment.packed, at * _PACKED.size)[0]
+    def are_live(self, seqs: Iterable[int], oldest: bytes) -> Iterator[bool]:
+        """Yield whether each number has a stub with a key from `oldest` on.
+
+        A plot asks this for each of its values, so it unpacks no stub, and keeps the segment while it can.
+        """
+        numbers, packed, first, last = array("Q"), bytearray(), 0, -1
+        for seq in seqs:
+            if not first <= seq <= last and self._segments:
+                segment = self._segments[bisect_right(self._firsts, seq) - 1]
+                numbers, packed, first, last = segment.seqs, segment.packed, segment.seqs[0], segment.seqs[-1]
+            if not first <= seq <= last:
+                yield False
+                continue
+            at = seq - first if len(numbers) > last - first else bisect_left(numbers, seq)
+            yield numbers[at] == seq and _KEY.unpack_from(packed, at * _PACKED.size)[0] >= oldest
 
     def by_digest(self, digest: bytes) -> Stub | None:
         for seq in self._digests.find(hash(digest)):
@@ -242,19 +257,24 @@ class StubTable:
                 earlier = range(bisect_left(segment.seqs, seq))
                 yield from map(segment.stub, reversed(search.find(segment.heads, earlier)))
 
+    def seqs(self, within: range, prefixes: tuple[str, ...]) -> list[int]:
+        """Return the numbers in an ascending range of the stubs that `after` would yield."""
+        heads = _heads_of(prefixes)
+        search = PackedSearch(heads, HEAD_BYTES)
+        seqs: list[int] = []
+        first = max(bisect_right(self._firsts, within.start) - 1, 0)
+        for segment in self._segments[first : bisect_left(self._firsts, within.stop)]:
+            at, end = bisect_left(segment.seqs, within.start), bisect_left(segment.seqs, within.stop)
+            if heads:
+                seqs += map(segment.seqs.__getitem__, search.find(segment.heads, range(at, end)))
+            else:
+                seqs += segment.seqs[at:end]
+        return seqs
+
     def older_until(self, floor_ms: int) -> int | None:
         """Return a sequence number up to which the stubs are older than `floor_ms`, or None if all are."""
         i = self._count_older(floor_ms)
         return self._firsts[i] - 1 if i < len(self._firsts) else None
-
-    def _locate(self, seq: int) -> tuple[_Segment | None, int]:
-        """Return the segment that has this number, if one does, and its index there."""
-        i = bisect_right(self._firsts, seq) - 1
-        if i < 0:
-            return None, 0
-        segment = self._segments[i]
-        at = bisect_left(segment.seqs, seq)
-        return (segment if at < len(segment.seqs) and segment.seqs[at] == seq else None), at
 
     def _count_older(self, floor_ms: int) -> int:
         return bisect_left(self._segments, floor_ms, key=lambda segment: segment.peak_ms)

@@ -25,7 +25,7 @@ from storage.memory.young import YoungSum
 from validator import ExtendedRecord, Record
 from validator.manifest import FILE_TYPE
 from validator.name_filter import ends_check
-from validator.series import has_series, name_of
+from validator.series import ending_of, has_series, name_of
 from validator.special import is_pinned
 
 # What a recent record takes besides its id, text and label: its objects, signature and entries (measured).
@@ -71,6 +71,7 @@ class Tables:
         # In the list "series", the subtag of each value is that of its name.
         self._by_kind: dict[_Kind, SeqList] = {kind: SeqList() for kind in get_args(Kind)}
         self._by_kind["ended"] = SeqList()
+        self._endings = SeqList()  # the clears and deletes in the list "series"
 
     # --- lookups ----------------------------------------------------------------------------------------
 
@@ -96,11 +97,16 @@ class Tables:
         stub = self.stubs.get(seq)
         return None if stub is None else self._entry(stub)
 
-    def key_of(self, seq: int) -> bytes | None:
-        if seq <= self.evicted_seq:
-            return self.stubs.key_of(seq)
-        record = self._log.get(seq)
-        return None if record is None else record.key
+    def are_live(self, seqs: Sequence[int], oldest: bytes) -> list[bool]:
+        """Return whether each number has an entry with a key from `oldest` on."""
+        evicted_seq, get = self.evicted_seq, self._log.get
+        stubs_live = self.stubs.are_live([seq for seq in seqs if seq <= evicted_seq], oldest)
+        return [
+            next(stubs_live)
+            if seq <= evicted_seq
+            else (record := get(seq)) is not None and record.key >= oldest
+            for seq in seqs
+        ]
 
     def by_keys(self, keys: list[bytes]) -> Iterator[Entry]:
         """Yield the entries for keys that are present."""
@@ -147,7 +153,7 @@ class Tables:
 
         These include all tombstones and notices of ended checks, which have no name and need no disk.
         """
-        old_seq = self._older_until(floor_ms)
+        old_seq = self.older_until(floor_ms)
         nameless = self._by_kind["tombstone"], self._by_kind["ended"]
         by_id = sorted(number for name in names for number in self._seqs_of_id(name))
         if backwards:
@@ -159,6 +165,29 @@ class Tables:
             runs.append(number for number in by_id if number > seq)
         runs.append(self._by_kind["series"].with_subtags(map(name_subtag, names), seq, backwards))
         return self._merged(runs, backwards, old_seq)
+
+    def seqs(self, within: range, prefixes: tuple[str, ...]) -> list[int]:
+        """Return the ascending numbers in a range that `arrivals` yields for these prefixes."""
+        if not (prefixes and all("/" in prefix for prefix in prefixes)):
+            return self.stubs.seqs(within, prefixes) + self._log.seqs(within)
+        runs = [seqs.within(within, tag) for seqs, tag in self._by_topic.lists(prefixes)]
+        return runs[0] if len(runs) == 1 else sorted(set(chain.from_iterable(runs)))
+
+    def value_seqs(self, within: range) -> set[int]:
+        return set(self._by_kind["series"].within(within)).difference(self._endings.within(within))
+
+    def tombstone_seqs(self, within: range) -> list[int]:
+        return self._by_kind["tombstone"].within(within)
+
+    def seqs_of(self, keys: list[bytes]) -> list[int]:
+        seqs: list[int] = []
+        for key in keys:
+            record = self._by_digest.get(key[8:])
+            if record is not None and (seq := self.ids_like(record.id).get(record.id)):
+                seqs.append(seq)
+            elif stub := self.stubs.by_digest(key[8:]):
+                seqs.append(stub.seq)
+        return seqs
 
     def sum_young(self, lower_ms: int, upper_ms: int, count_max: int) -> tuple[int, int]:
         """Return the two results of `YoungSum`, or zeros if over `count_max` entries would be searched."""
@@ -177,7 +206,7 @@ class Tables:
     def _listed(
         self, lists: list[tuple[SeqList, int]], seq: int, backwards: bool, floor_ms: int
     ) -> Iterator[tuple[int, Entry]]:
-        old_seq = self._older_until(floor_ms)
+        old_seq = self.older_until(floor_ms)
         runs = [
             seqs.before(seq, tag) if backwards else seqs.after(max(seq, old_seq), tag) for seqs, tag in lists
         ]
@@ -195,7 +224,7 @@ class Tables:
             assert entry is not None  # `remove` keeps the lists exact
             yield number, entry
 
-    def _older_until(self, floor_ms: int) -> int:
+    def older_until(self, floor_ms: int) -> int:
         """Return a sequence number up to which all records are older than `floor_ms`."""
         if not floor_ms:
             return 0
@@ -240,7 +269,11 @@ class Tables:
                 if record.is_tombstone:
                     self.tombstones += 1
                 for kind in _kinds(record):
-                    subtag = name_subtag(name_of(record)) if kind == "series" else 0
+                    subtag = 0
+                    if kind == "series":
+                        subtag = name_subtag(name_of(record))
+                        if ending_of(record):
+                            self._endings.append(seq)
                     self._by_kind[kind].append(seq, 0, subtag)
         if has_topics:
             self._by_topic.extend(run)
@@ -294,6 +327,8 @@ class Tables:
         self._by_topic.remove(code, seq)
         for kind in kinds:
             self._by_kind[kind].remove(seq)
+        if "series" in kinds and self._endings.segments and self._endings.within(range(seq, seq + 1)):
+            self._endings.remove(seq)
         self.size_bytes -= entry.size_bytes
         if is_extended:
             self.extended -= 1

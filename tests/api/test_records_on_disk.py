@@ -90,7 +90,7 @@ async def test_lists_are_whole_however_short_the_slices_and_read_little_more(it,
 async def test_an_unreadable_disk_gives_an_error_on_each_route(it):
     fill(it.node)
     Reads(it.node.store).fail()
-    targets = ["/listAllRecentData", "/v1/records/logs/1", "/v1/series/logs/1", "/v1/plots/home/temp"]
+    targets = ["/listAllRecentData", "/v1/records/logs/1", "/v1/series/logs/1", "/v1/plots/logs/1"]
     targets += ["/v1/topics", "/v1/stream?since=all", "/logs/sse?since=all", "/logs/json?since=latest"]
     for request in [*LISTS, *zip(targets)]:
         answer = await get(it, *request)

@@ -45,6 +45,7 @@ from api.routes.catching_up import PREFER, misses_need_ready, require_ready, req
 from api.routes.listing import LIST_PARAMETERS, ListKind, answer_list, listing_type
 from api.routes.posting import requested_wait
 from api.routes.records import ID, RETRACT_PARAMETERS, RETRACT_PROBLEMS, answer_retract, retract_operation
+from api.routes.selection import Turns
 from node.apps.files.files import File
 from node.core import Core
 from node.node import Node
@@ -154,7 +155,7 @@ _list = operation(
 
 
 def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Blueprint:
-    node, routes, turn = receiver.node, Blueprint("files", __name__), trio.Lock()
+    node, routes, turns = receiver.node, Blueprint("files", __name__), Turns()
 
     @routes.post("/v1/files", strict_slashes=False)
     @needs(Need.POST)
@@ -192,7 +193,7 @@ def make_blueprint(feeds: Feeds, receiver: Receiver, downloads: Downloads) -> Bl
     @_list
     async def list_files() -> Response:
         """List files in the order in which they arrived at this node."""
-        return await answer_list(feeds, turn, _list_kind(node))
+        return await answer_list(feeds, turns, _list_kind(node))
 
     @routes.delete("/v1/files/<any_id:id>")
     @needs(Need.RETRACT)

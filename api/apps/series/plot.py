@@ -121,6 +121,10 @@ class Spans:
         self._points: dict[int, PointView] = {}
 
     def add(self, time_ms: int, value: float) -> None:
+        span = self._points.get(time_ms // self._span_ms)
+        if span is not None and time_ms < span.first_at and span.low < value < span.high:  # most values
+            span.first_at = time_ms
+            return
         self._merge(PointView(time_ms, value, value, time_ms, time_ms, time_ms))
         while len(self._points) > self._points_max:
             points, self._points = self._points, {}
@@ -134,7 +138,7 @@ class Spans:
     def _merge(self, point: PointView) -> None:
         key = point.time_stamp // self._span_ms
         span = self._points.setdefault(key, point)
-        # This runs for each value, and a call of `max` or `min` would take several times as long.
+        # This can run for each value, and a call of `max` or `min` would take several times as long.
         if point.time_stamp > span.time_stamp:
             span.time_stamp = point.time_stamp
         if point.first_at < span.first_at:

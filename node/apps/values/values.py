@@ -82,6 +82,16 @@ class Values(Application, AdmissionHooks):
             return None
         return value
 
+    def current_values(self, names_max: int) -> list[Record] | None:
+        if len(self._values) > names_max:
+            return None
+        records: list[Record | None] = []
+        for name in list(self._values):
+            records.append(last := self._last(self._values, name))
+            if last is not None and is_notice(last) and self._takes_values(name):
+                records.append(self._last_ordinary(name))
+        return list(filter(None, records))
+
     def last_value(self, name: str) -> Record | None:
         """Return the value with the highest rank, even if `ends: delete` came after it."""
         last = self._last(self._values, name)

@@ -14,7 +14,7 @@ from api.access.policy import Policies
 from api.access.rules import GUESSES_BURST, Access, Credentials
 from api.feeds.cursor import Position
 from api.feeds.encodings import NdjsonEncoding
-from api.routes.selection import Selection
+from api.routes.selection import Selection, Turns
 from eventbus import PeerUp
 from tests.api.access.sites import ADMIN, NDJSON, PRIVATE, READ, SECRETS, WRITE, bearer, ready, site  # noqa: F401 - a fixture
 from tests.api.live import make_node, post
@@ -157,7 +157,7 @@ async def test_lists_have_only_readable_records():
         assert ([row["name"] for row in page["series"]], page["more"]) == (["a/t", "c/p"], True)
 
         nothing = Selection(Position(), prefixes=())
-        assert [r async for _, r in nothing.records(it.node, trio.Lock()) if r is not None] == []
+        assert [r async for _, r in nothing.records(it.node, Turns()) if r is not None] == []
 
 
 async def test_feeds_at_one_place_do_not_share_what_one_may_not_read():

@@ -11,7 +11,7 @@ from api import FeedLimits
 from api.feeds.cursor import Position
 from api.http import send_budget
 from api.routes.listing import PAGE_BYTES_MAX
-from api.routes.selection import Selection
+from api.routes.selection import Selection, Turns
 from tests.api.live import AUTO_LIMITS, live, make_node, post
 from tests.api.rawhttp import eventually
 
@@ -172,7 +172,7 @@ async def test_a_scan_keeps_no_record_between_its_pieces():
     with closing(make_node()) as node:
         record = post(node, "x")
         references = sys.getrefcount(record)
-        scan = Selection(Position()).records(node, trio.Lock())
+        scan = Selection(Position()).records(node, Turns())
         async with aclosing(scan):
             assert await anext(scan) == (1, record)
             assert await anext(scan) == (1, None)

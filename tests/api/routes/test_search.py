@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from api.feeds.cursor import Position
-from api.routes.selection import PIECE_CHARS, PIECE_RECORDS, Selection
+from api.routes.selection import PIECE_CHARS, PIECE_RECORDS, Selection, Turns
 from tests.api.live import make_node, post
 from tests.api.nodes import lone_node
 from tests.processes import Answer, NodeProcess
@@ -194,11 +194,12 @@ class Passes:
 
 
 @pytest.mark.heavy
-async def test_many_searches_take_turns(nursery: trio.Nursery) -> None:
+async def test_many_searches_take_turns(nursery: trio.Nursery, monkeypatch) -> None:
     """While one client's search looks at a few records, all others wait. So ten searches do not keep the node
     busy for longer at a time than one, and none of them gets ahead of the others.
     """
-    node, turn, passes, pieces = make_node(), trio.Lock(), Passes(), 6
+    monkeypatch.setattr("api.routes.selection.SMALL_PIECES", 0)
+    node, turn, passes, pieces = make_node(), Turns(), Passes(), 6
     for i in range(PIECE_RECORDS * pieces):
         post(node, "x", str(i))
     progress = dict.fromkeys(range(10), 0)
@@ -223,7 +224,7 @@ async def test_other_tasks_run_while_a_long_text_is_searched(nursery: trio.Nurse
     node, passes = make_node(), Passes()
     post(node, "é" * (1 << 19))
     nursery.start_soon(passes.run)
-    async for _ in Selection(Position(), search="needle").records(node, trio.Lock()):
+    async for _ in Selection(Position(), search="needle").records(node, Turns()):
         pass
     assert passes.count >= (1 << 19) // PIECE_CHARS
     node.close()

@@ -88,6 +88,7 @@ def test_it_answers_like_the_store_in_memory(seed, monkeypatch):
         answers = store.add_many(batch, now, rng.random() < 0.3)
         window, seqs = store.window(b"", b"\xff"), range(store.statistics().seq + 2)[-30:]
         keys = window.keys(0, len(window))
+        assert store.are_live(seqs, now) == list(map(bool, store.by_seqs(seqs, now, None)))
         conditions = rng.choice([{}, {"prefixes": ("a/",)}, {"kinds": ("series", "tombstone", "file")}])
         return (
             [str(answer) if isinstance(answer, StoreFull) else answer for answer in answers],

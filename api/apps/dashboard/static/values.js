@@ -15,9 +15,10 @@ const TICK_MS = 250;
 /** How often to ask after a new value, and without one: values also expire or are retracted. */
 const ASK_MS = { changed: 1000, quiet: 5000 };
 /**
- * The node reads every value for a plot, so a long series is plotted less often: 10,000 values once a minute.
+ * The node goes through every value for a plot, so a long series is plotted less often: 60,000 values once a
+ * minute.
  */
-const PLOT_MS_PER_VALUE = 6;
+const PLOT_MS_PER_VALUE = 1;
 const PLOT_POINTS = 120;
 const PLOT_TIMEOUT_MS = 60_000;
 
