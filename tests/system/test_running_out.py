@@ -48,16 +48,18 @@ def test_a_token_is_named_once_it_is_used_and_the_status_stays_fine_until_its_en
         end = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(time.time() + days * DAY_S))
         return f"v1 {name} sha256:{key_of(name).hex()} read=* expires={end}\n"
 
-    (path := tmp_path / "tokens").write_text(line("oncall", 2) + line("router", -1) + line("unused", 2))
+    ends = {"oncall": 2, "router": -1, "tv": -1, "unused": 2}
+    (path := tmp_path / "tokens").write_text("".join(line(*each) for each in ends.items()))
     os.utime(path, (0, time.time() - 88 * DAY_S))
     with lone_node("--name", "pi", "--tokens-file", str(path), "--write-token", "right") as node:
         ok, _, (warning,) = status(node.wait_ready(), authorization="Bearer oncall")
         assert ok
         assert warning.startswith("pi has a client with the token 'oncall' that expires on")
-        assert node.ask("GET", "/v1/records", authorization="Bearer router").status == 401
-        assert status(node)[:2] == (False, "pi has a client with an expired token")
+        for name in ("router", "tv"):
+            assert node.ask("GET", "/v1/records", authorization=f"Bearer {name}").status == 401
+        assert status(node)[:2] == (False, "pi refusing an expired token")
         findings = map(json.loads, dayfly("doctor", "--node", node.url).out.splitlines())
-        assert [each["level"] for each in findings if "has a client" in each["found"]] == ["warning"] * 2
+        assert [each["level"] for each in findings if "has a client" in each["found"]] == ["warning"] * 3
 
 
 @pytest.mark.heavy_after_first
@@ -82,7 +84,7 @@ def test_each_refused_upload_is_a_trouble_unless_the_file_can_never_fit(way):
         # A file with the size of a held one may be a repetition, so it is refused only at its end.
         assert b"does not fit" in upload(8_000 if way == "same size" else 3_000).body
         ok, summary, (warning,) = status(node)
-        assert (ok, summary) == (False, "pi lacks room for files")
+        assert (ok, summary) == (False, "pi out of room for files")
         assert "--files-max 10000" in warning
         assert "--files on-demand" in warning
 
@@ -95,7 +97,7 @@ def test_a_node_has_a_trouble_while_it_lacks_the_file_of_a_peer():
         nodes.wait_linked()
         for name, size in (("huge", 11_000), ("a", 6_000), ("b", 6_000)):
             assert desk.ask("PUT", f"/v1/files/{name}", os.urandom(size)).status == 201
-        wait_until(lambda: status(desk)[1] == "nas lacks room for files", "desk tells of nas")
+        wait_until(lambda: status(desk)[1] == "nas out of room for files", "desk tells of nas")
         assert desk.ask("DELETE", "/v1/records/a").status == 200
         wait_until(lambda: status(desk)[0], "the trouble is over")
         assert nas.get("/v1/node")["files"]["states"]["no-room"] == 1

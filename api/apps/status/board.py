@@ -140,13 +140,15 @@ class Board:
         for_line: list[tuple[str, str]] = []
         found: list[WarningView] = []
         for node in health.troubled():
+            briefs: dict[str, None] = {}  # Several expired tokens must not count as several machines.
             for trouble in shown_troubles(node.troubles):
                 is_refusal = node.is_own and refuses_posts and trouble.kind in (STORE, DISK, CLOCK)
                 if not (is_refusal or trouble.is_warning):
-                    for_line.append((node.name, trouble.brief))
+                    briefs[trouble.brief] = None
                 if node.is_own and trouble.kind in (DISK, CLOCK):
                     continue  # The refusal or the registry has a warning with the same reason.
                 found.append(trouble_warning(node.name, trouble))
+            for_line += [(node.name, brief) for brief in briefs]
         return for_line, found
 
     def _machines(self, known: list[PeerView]) -> tuple[list[MachineStatus], bool]:

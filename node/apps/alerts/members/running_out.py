@@ -61,7 +61,7 @@ def _expiry_findings(
 def certificate_findings(health: Health, served: Expiry | None, wall_ms: int) -> Iterator[HealthFinding]:
     """Find that the certificate which the client port serves expires. Its file may hold a newer one."""
     if served is not None and wall_ms >= served.warn_ms:
-        noun, brief = "serves a certificate", "has an expired certificate"
+        noun, brief = "serves a certificate", "serving an expired certificate"
         yield from _expiry_findings(health, CERTIFICATE, noun, served.end_ms, wall_ms, served.fix, brief)
 
 
@@ -113,7 +113,7 @@ class TokenCheck:
         left_to_others = self._health.left_to_others(wall_ms) if due else ()
         found: list[list[HealthFinding]] = []
         for entry, kind, _ in due:
-            noun, brief = f"has a client with the token {entry.name!r}", "has a client with an expired token"
+            noun, brief = f"has a client with the token {entry.name!r}", "refusing an expired token"
             findings = _expiry_findings(
                 self._health, kind, noun, entry.expires_ms or 0, wall_ms, _RENEWAL, brief
             )
@@ -197,4 +197,4 @@ class FilesCheck:
             self._refused_s, self._refused_text = now_s, self._texts[limit]
         text = self._refused_text if now_s < self._refused_s + FILES_CALM_S else ""
         if text := self._texts.get(self._room.lacking, text):
-            yield HealthFinding(FILES, text, False, "lacks room for files")
+            yield HealthFinding(FILES, text, False, "out of room for files")

@@ -6,6 +6,8 @@ from types import SimpleNamespace
 import pytest
 from cryptography import x509
 
+from api.access.grant import EVERYTHING
+from api.access.named import NamedTokens
 from cluster.protocol.engine_io import Now
 from cluster.protocol.table_messages import VALUE_BYTES_MAX, RegistryEntry
 from cluster.registry.table import RegistryTable
@@ -105,6 +107,15 @@ def test_a_token_that_is_first_seen_after_its_end_rings_once_until_it_is_revoked
     assert world.on(92, node, token) == ["token"]
     world.tokens[token.key] = replace(token, revoked=True)
     assert world.on(92, node) == []
+
+
+def test_an_open_feed_keeps_its_token_in_use(world):
+    node, token = world.start(), world.token("phone", 90)
+    named = NamedTokens(world.tokens, world.wall_ms, node.tokens.note_use)
+    grant = named.grant(token, EVERYTHING)
+    assert world.on(85, node) == []
+    assert grant.is_valid()  # The server asks this as long as the feed is open.
+    assert world.on(85, node) == ["token?"]
 
 
 def test_short_lived_and_unused_tokens_stay_quiet(world):
