@@ -8,6 +8,10 @@ may add some.
 from enum import Flag, auto
 from typing import Final, NamedTuple
 
+# The `type` of a record whose text is the base64 of a binary Redis message. The Redis port decodes this type
+# only, so its subscribers still get the base64 text of a binary post to ntfy's routes.
+REDIS_BINARY: Final = "application/octet-stream;redis;base64"
+
 
 class Place(Flag):
     NONE = 0

@@ -447,6 +447,13 @@ class Access:
             facts = {} if holds_token(reason) else {"reason": reason[:CAUSE_CHARS_MAX]}
             _log.warning("refused a line of a batch", code=code, address=address, **facts)
 
+    def note_refused_command(self, reason: str, address: str, now_s: float) -> None:
+        """Log the error that a Redis client gets. Some frameworks drop it, or hide its text."""
+        # The first two words name the kind of error. The rest may quote the client, also in upper case.
+        if self._logged.allows(now_s, ("command", *reason.split()[:2])):
+            facts = {} if holds_token(reason.lower()) else {"reason": reason[:CAUSE_CHARS_MAX]}
+            _log.warning("refused a Redis command", address=address, **facts)
+
     def _log_rarely(self, event: str, now_s: float, **facts: object) -> None:
         if self._logged.allows(now_s, event):
             _log.warning(event, **facts)

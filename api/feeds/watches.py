@@ -26,6 +26,9 @@ class Watch:
 
     A watch rests from when its feed has read everything until an event concerns it. The feed may skip all
     that happened meanwhile.
+
+    Attributes:
+        prefixes: how often each was added. Several subscriptions of a Redis client can have the same prefix.
     """
 
     __slots__ = ("_index", "_passed", "address", "names", "prefixes", "wake", "wants_notices")
@@ -36,7 +39,7 @@ class Watch:
         self.address = address
         self.wake = wake
         self.wants_notices = wants_notices
-        self.prefixes: tuple[str, ...] = ()
+        self.prefixes: dict[str, int] = {}
         self.names: tuple[str, ...] = ()
         self._index = index
         self._passed: Place | None = _NOWHERE  # None while it rests
@@ -62,9 +65,17 @@ class Watch:
         """Replace the prefixes and the names. With none, the watch is out of the index."""
         old_names, self.names = self.names, tuple(names)
         self._index.update_names(self, old_names, self.names)
-        old, new = set(self.prefixes), set(prefixes)
-        self.prefixes = tuple(new)
-        self._index.update(self, old - new, new - old)
+        for prefix, count in list(self.prefixes.items()):
+            self.change(prefix, -count)
+        for prefix in set(prefixes):
+            self.change(prefix, 1)
+
+    def change(self, prefix: str, change: int) -> None:
+        """Add a prefix, or with a negative `change` remove it. The cost does not depend on the others."""
+        before = self.prefixes.pop(prefix, 0)
+        if before + change:
+            self.prefixes[prefix] = before + change
+        self._index.update(self, prefix, before, before + change)
 
 
 class WatchIndex:
@@ -89,14 +100,15 @@ class WatchIndex:
         """Let the next event wake even the watches that were woken already."""
         self._already_hit.clear()
 
-    def update(self, watch: Watch, removed: set[str], added: set[str]) -> None:
+    def update(self, watch: Watch, prefix: str, before: int, after: int) -> None:
+        """Note that the watch has the prefix `after` times instead of `before` times."""
         self.rearm()
-        self._pairs.change(watch.address, len(added) - len(removed))
-        for prefix in added:
+        self._pairs.change(watch.address, after - before)
+        if not before:
             if prefix not in self._by_prefix:
                 self._lengths.setdefault(_topic(prefix), Counter())[len(prefix)] += 1
             self._by_prefix.setdefault(prefix, []).append(watch)
-        for prefix in removed:
+        elif not after:
             self._by_prefix[prefix].remove(watch)
             if not self._by_prefix[prefix]:
                 del self._by_prefix[prefix]

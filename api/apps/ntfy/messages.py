@@ -17,7 +17,7 @@ from api.access.topics import is_name
 from api.apps.ntfy.actions import read_actions
 from api.apps.ntfy.links import link
 from api.apps.ntfy.message_id import id_of, make_id, tombstone_id
-from api.apps.ntfy.posting import BINARY, file_sentence, is_uncached, is_web_address, linked_name
+from api.apps.ntfy.posting import BASE64_TYPES, file_sentence, is_uncached, is_web_address, linked_name
 from api.apps.ntfy.series import NtfySeries
 from api.feeds.encodings import FeedEvent, RecordView, RetractedEvent, text_frame
 from api.http.reply import media_type
@@ -128,7 +128,7 @@ def message_of(record: RecordView, base_url: Callable[[], str] = str) -> Message
             for number, action in enumerate(read_actions(attributes.get("actions", "")), 1)
         ),
         "text/markdown" if media_type(kind) == "text/markdown" else "",
-        "base64" if kind == BINARY else "",
+        "base64" if kind in BASE64_TYPES else "",
     )
     if kind == FILE_TYPE and (file := parse_manifest(record.raw)):
         url = link(base_url()[:_BASE_CHARS_MAX], record.id, file.name)

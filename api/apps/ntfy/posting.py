@@ -23,7 +23,7 @@ from node.inputs.names import base_name, safe_name
 from node.inputs.priority import PRIORITIES, required_level
 from node.inputs.text import NotText, charset_of, decode
 from validator import RAW_BYTES_MAX
-from validator.attributes import ATTRIBUTES
+from validator.attributes import ATTRIBUTES, REDIS_BINARY
 from validator.label import LABEL_BYTES_MAX
 from validator.manifest import FILE_NAME_BYTES_MAX, FILE_TYPE, MESSAGE_CHARS_MAX
 
@@ -32,6 +32,7 @@ EMPTY_MESSAGE: Final = "triggered"
 
 # The `type` of a record whose text is base64, written as in a data URL.
 BINARY: Final = "application/octet-stream;base64"
+BASE64_TYPES: Final = (BINARY, REDIS_BINARY)
 
 # The UnifiedPush specification requires this size, and phones rely on it.
 ENCRYPTED_BYTES_MAX: Final = 4_096

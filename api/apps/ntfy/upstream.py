@@ -10,7 +10,7 @@ from typing import Final
 from api.access.topics import FILE_ROUTES, WITHOUT_V1, is_name
 from api.apps.channel import Channel, Notice, Wording
 from api.apps.ntfy.message_id import id_of
-from api.apps.ntfy.posting import BINARY
+from api.apps.ntfy.posting import BASE64_TYPES
 from node.delivery.endpoint import Endpoint
 from node.delivery.failure import Failure
 from node.node import Node
@@ -48,7 +48,7 @@ class Upstream(Channel):
         if not is_name(topic) or topic in FILE_ROUTES or topic in WITHOUT_V1:
             return False
         # ntfy skips all of UnifiedPush, but a record shows that only if it is binary.
-        is_silent = ending_of(record) or record.attributes.get("type") == BINARY
+        is_silent = ending_of(record) or record.attributes.get("type") in BASE64_TYPES
         return not is_silent and self._is_ntfy_path(f"/{topic}")
 
     async def _poll(self, notice: Notice) -> Failure | None:

@@ -9,13 +9,16 @@ from typing import Final
 
 from api.access.pool import Pool, share_of
 from api.errors import Problem
+from api.feeds.watches import Watch
 from cluster.address import counted_address
 from validator import ID_BYTES_MAX
 
-CHANNELS_MAX: Final = 1024
+# Of one connection. Django Channels needs two for each user. A client that reconnects names all in one
+# command, and this many of Channels' names still fit into one.
+CHANNELS_MAX: Final = 16_384
 
-# Per client, and distinct ones per node. Each new record is matched against each pattern.
-PATTERNS_MAX, NODE_PATTERNS_MAX = 32, 256
+# Different ones. Each new record is matched against each pattern.
+NODE_PATTERNS_MAX: Final = 256
 
 # As Redis reads a pattern: a set ends at the first bare `]` that ends no range, or with the pattern.
 _MEMBER = re.compile(rb"\\(.)|([^\]])(?:-(.))?", re.DOTALL)
@@ -54,9 +57,14 @@ class SubscriberCounts:
 
 
 class Subscriptions:
-    """One client's subscriptions. Each receives only the records after the sequence number stored with it."""
+    """One client's subscriptions. Each receives only the records after the sequence number stored with it.
+
+    Attributes:
+        watch: gets the prefix of each subscription. Set it before the first `add`.
+    """
 
     def __init__(self, subscribers: SubscriberCounts, address: str) -> None:
+        self.watch: Watch | None = None
         self._address = address
         self._subscribers = subscribers
         self._channels: dict[bytes, int] = {}
@@ -68,40 +76,38 @@ class Subscriptions:
     def names(self, is_pattern: bool) -> list[bytes]:
         return list(self._tables(is_pattern)[0])
 
-    def prefixes(self) -> list[str]:
-        """Return prefixes of all ids that can match."""
-        return [
-            prefix_of(name, is_pattern) for is_pattern in (True, False) for name in self.names(is_pattern)
-        ]
-
-    def check(self, names: list[bytes], is_pattern: bool) -> None:
-        """Raise Problem if adding `names` would exceed a limit."""
+    def check(self, names: list[bytes], is_pattern: bool) -> int:
+        """Return how many of `names` are new. Raises Problem if adding them would exceed a limit."""
         own, _ = self._tables(is_pattern)
         if max(map(len, names)) > ID_BYTES_MAX:
             raise Problem("too-large", f"the name of a channel can have at most {ID_BYTES_MAX} bytes")
-        if len(own.keys() | names) > (PATTERNS_MAX if is_pattern else CHANNELS_MAX):
-            raise Problem(
-                "too-many", f"a connection can have {CHANNELS_MAX} channels and {PATTERNS_MAX} patterns"
-            )
+        new_count = len({name for name in names if name not in own})
         if is_pattern:
             self._subscribers.check_patterns(self._address, names)
+        elif len(own) + new_count > CHANNELS_MAX:
+            raise Problem("too-many", f"a connection can have {CHANNELS_MAX} channels; use more connections")
+        return new_count
 
     def add(self, name: bytes, is_pattern: bool, after_seq: int) -> None:
-        own, counts = self._tables(is_pattern)
+        own, _ = self._tables(is_pattern)
         if name not in own:
             own[name] = after_seq
-            counts[name] += 1
-            if is_pattern:
-                self._subscribers.count_pattern(self._address, name, 1)
+            self._count(name, is_pattern, 1)
 
     def remove(self, name: bytes, is_pattern: bool) -> None:
-        own, counts = self._tables(is_pattern)
+        own, _ = self._tables(is_pattern)
         if own.pop(name, None) is not None:
-            counts[name] -= 1
-            if not counts[name]:
-                del counts[name]
-            if is_pattern:
-                self._subscribers.count_pattern(self._address, name, -1)
+            self._count(name, is_pattern, -1)
+
+    def _count(self, name: bytes, is_pattern: bool, change: int) -> None:
+        _, counts = self._tables(is_pattern)
+        counts[name] += change
+        if not counts[name]:
+            del counts[name]
+        if is_pattern:
+            self._subscribers.count_pattern(self._address, name, change)
+        if self.watch is not None:
+            self.watch.change(prefix_of(name, is_pattern), change)
 
     def clear(self) -> None:
         for is_pattern in (False, True):
@@ -109,9 +115,9 @@ class Subscriptions:
                 self.remove(name, is_pattern)
 
     def snapshot(self) -> "Subscriptions":
-        """Return a copy for `heads` that does not count as a subscriber."""
+        """Return a copy for `heads` that does not count as a subscriber, and has no watch."""
         copy = Subscriptions(SubscriberCounts(), self._address)
-        copy._channels, copy._patterns = dict(self._channels), dict(self._patterns)
+        copy._channels, copy._patterns = self._channels.copy(), self._patterns.copy()
         return copy
 
     def heads(self, seq: int, id: str) -> Iterator[tuple[bytes, ...]]:

@@ -1,23 +1,27 @@
 """RESP2 and RESP3: parse commands, encode replies."""
 
 import re
+from array import array as packed
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final
 
+from api.apps.redis.channels import CHANNELS_MAX
+from api.apps.redis.messages import BINARY_BYTES_MAX
 from validator import RAW_BYTES_MAX
 
 # Name and arguments together; enough for the largest record.
 COMMAND_BYTES_MAX: Final = RAW_BYTES_MAX + 4096
 
 # High, because a client that reconnects subscribes to all its channels in one command.
-COMMAND_WORDS_MAX: Final = 1 + 1024
+COMMAND_WORDS_MAX: Final = 1 + CHANNELS_MAX
 
 RESP_LINE_BYTES_MAX: Final = 64 * 1024  # as in Redis
 
 OK: Final = b"+OK\r\n"
 
 Words = list[bytes]
-Value = bytes | str | int | None
+Value = bytes | str | int
 
 _LENGTH = re.compile(rb"[*$]([0-9]{1,9})")
 _HTTP_REQUEST = re.compile(rb"\S+ \S+ HTTP/\S*")
@@ -25,7 +29,10 @@ _HTTP_REQUEST = re.compile(rb"\S+ \S+ HTTP/\S*")
 _WORD = re.compile(rb"""([^\s"']*+)(?:"((?>\\.|[^"\\])*+)"|'((?>\\'|[^'])*+)')?(?:\s+|\Z)""")
 _ESCAPE = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))")
 _CONTROLS = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
-_TOO_LARGE = f"too-large a command has at most {COMMAND_WORDS_MAX} values and {RAW_BYTES_MAX} bytes"
+_TOO_LARGE = (
+    f"too-large a command has at most {COMMAND_WORDS_MAX} values and {RAW_BYTES_MAX} bytes,"
+    f" and a binary message at most {BINARY_BYTES_MAX} bytes"
+)
 
 
 class RespError(Exception):
@@ -37,15 +44,17 @@ class CommandReader:
 
     def __init__(self) -> None:
         self._buffer = bytearray()
-        self._words: Words = []
-        self._words_bytes = 0
+        # The words of an incomplete command, joined. As objects, short words would take many times the memory
+        # that `held_bytes` reports.
+        self._words = bytearray()
+        self._word_ends = packed("I", [0])
         self._words_left = 0  # words of the current command
         self._length: int | None = None  # of the next word
 
     @property
     def held_bytes(self) -> int:
         """Bytes received and not yet returned as a command."""
-        return len(self._buffer) + self._words_bytes
+        return len(self._buffer) + len(self._words)
 
     def feed(self, data: bytes | bytearray) -> None:
         self._buffer += data
@@ -60,21 +69,23 @@ class CommandReader:
         while self._words_left:
             if not self._read_word():
                 return None
-        words, self._words, self._words_bytes = self._words, [], 0
+        joined = bytes(self._words)
+        words = [joined[start:end] for start, end in pairwise(self._word_ends)]
+        del self._words[:], self._word_ends[1:]
         return words
 
     def _read_word(self) -> bool:
         if self._length is None:
             if (line := self._line()) is None:
                 return False
-            self._length = _length(line, b"$", COMMAND_BYTES_MAX - self._words_bytes)
+            self._length = _length(line, b"$", COMMAND_BYTES_MAX - len(self._words))
         if len(self._buffer) < self._length + 2:
             return False
         if not self._buffer.startswith(b"\r\n", self._length):
             raise RespError("Protocol error: a value is longer than announced")
-        self._words.append(bytes(self._buffer[: self._length]))
+        self._words += self._buffer[: self._length]
+        self._word_ends.append(len(self._words))
         del self._buffer[: self._length + 2]
-        self._words_bytes += self._length
         self._length, self._words_left = None, self._words_left - 1
         return True
 
@@ -119,18 +130,21 @@ def _unescaped(escape: re.Match[bytes]) -> bytes:
 
 
 def value(item: Value) -> bytes:
-    """Encode a bulk string, integer or null, for either protocol version."""
-    if item is None:
-        return b"$-1\r\n"
+    """Encode a bulk string or an integer, for either protocol version."""
     if isinstance(item, int):
         return b":%d\r\n" % item
     data = item.encode() if isinstance(item, str) else item
     return b"$%d\r\n%b\r\n" % (len(data), data)
 
 
-def array(items: Sequence[Value], mark: bytes = b"*") -> bytes:
-    """Encode an array, or with `mark` `>` a RESP3 push."""
-    return b"%b%d\r\n%b" % (mark, len(items), b"".join(map(value, items)))
+def array(items: Sequence[Value]) -> bytes:
+    return b"*%d\r\n%b" % (len(items), b"".join(map(value, items)))
+
+
+def push(items: Sequence[Value | None], protocol: int) -> bytes:
+    """Encode a message or the confirmation of a subscription. RESP3 has its own frame and its own null."""
+    mark, null = (b">", b"_\r\n") if protocol == 3 else (b"*", b"$-1\r\n")
+    return b"%b%d\r\n%b" % (mark, len(items), b"".join([null if i is None else value(i) for i in items]))
 
 
 def error(text: str, kind: str = "ERR") -> bytes:

@@ -187,7 +187,7 @@ class _Connection:
     async def _refuse(self, why: str) -> None:
         """Send a final error."""
         async with self._send_lock:
-            await self._write(error(why))
+            await self._write(self._session.logged(error(why)))
             await self._flush()
             await self._hang_up()
 

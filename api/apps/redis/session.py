@@ -12,14 +12,12 @@ import trio
 from api.access.grant import Grant
 from api.access.rules import Access
 from api.apps.redis.channels import SubscriberCounts, Subscriptions, matches, prefix_of
-from api.apps.redis.resp import COMMAND_BYTES_MAX, OK, RespError, Value, Words, array, error, value
+from api.apps.redis.messages import is_replay, payload_of, posted_of, replay_before_ms
+from api.apps.redis.resp import COMMAND_BYTES_MAX, OK, RespError, Value, Words, array, error, push, value
 from api.errors import Problem
 from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES
 from api.feeds.hub import Feeds, Reader
-from api.feeds.watches import Watch
 from api.publish import Publisher, ReceiptView
-from node.admission import PostedRecord
-from node.inputs.text import NotText, decode
 from node.names.new_id import new_ids
 from node.version import VERSION
 from validator import ID_BYTES_MAX
@@ -37,8 +35,12 @@ MATCH_SLICE_S: Final = 0.002
 _INFO = f"redis_version:{REDIS_VERSION}\r\ndayfly_version:{VERSION}\r\nloading:0\r\nrole:master\r\n"
 # As in Redis, the reply to these follows every message that was published before.
 _AFTER_MESSAGES = (b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"PING", b"QUIT")
+# Clients try these when they connect, and go on without them. So their refusal is not logged.
+_PROBES = (b"CLIENT", b"COMMAND")
 
 _NO_AUTH = error("Authentication required; send AUTH with a token or password of this node", "NOAUTH")
+# Laravel broadcasts through a script, and its client phpredis raises no exception for an `ERR`.
+_NO_SCRIPTS = error("this is Dayfly, which runs no scripts; use PUBLISH, or a real Redis", "NOPERM")
 
 
 class RedisSession:
@@ -58,7 +60,7 @@ class RedisSession:
         self._publisher = Publisher(feeds.node, access, address, throttle=True)
         self._subscriptions = Subscriptions(subscribers, address)
         self._seq = 0  # of the last record read
-        self._watch: Watch | None = None
+        self._started_empty = feeds.node.journal is None or not feeds.node.journal.restored
         self._protocol = 2
         self._ids = new_ids(feeds.node.wall_ms)
         self.granted = trio.CancelScope()
@@ -94,6 +96,13 @@ class RedisSession:
         if self.reader is not None:
             self.reader.close(cut_at="" if cut else None)
 
+    def logged(self, reply: bytes) -> bytes:
+        """Return the reply, and log it now and then if it is an error."""
+        if reply.startswith(b"-"):
+            reason = reply[1:].partition(b"\r\n")[0].decode()
+            self._access.note_refused_command(reason, self.address, trio.current_time())
+        return reply
+
     # --- commands ---------------------------------------------------------------------------------------
 
     async def answers(self, commands: list[Words]) -> AsyncGenerator[bytes]:
@@ -108,10 +117,10 @@ class RedisSession:
                 while words[0] in (b"SUBSCRIBE", b"PSUBSCRIBE") and not self._feeds.node.ready:  # noqa: ASYNC110 - there is no event for this
                     await trio.sleep(0.05)
                 if self._queued is not None:
-                    yield await self._queue(self._queued, words)
+                    yield self.logged(await self._queue(self._queued, words))
                 elif words[0] == b"PUBSUB":
                     for part in await self._pubsub(rest):
-                        yield part
+                        yield self.logged(part)
                 elif words[0] in _AFTER_MESSAGES and self._subscriptions and self.is_behind:
                     # The command takes effect first, so that nobody counts a message that will not come.
                     before, last_seq = self._subscriptions.snapshot(), self._feeds.node.store_statistics().seq
@@ -121,8 +130,10 @@ class RedisSession:
                             yield message
                         await trio.lowlevel.checkpoint()
                     yield answer
-                else:
+                elif words[0] in _PROBES:
                     yield self._answer(words)
+                else:
+                    yield self.logged(self._answer(words))
                 if self.ended:
                     return
 
@@ -154,6 +165,8 @@ class RedisSession:
                 return OK
             case [b"SELECT", _]:  # in Redis, too, all databases have the same channels
                 return OK
+            case [b"EVAL" | b"EVALSHA", *_]:
+                return _NO_SCRIPTS
             case [b"MULTI"] if not self._may_post:
                 return self._lacks("post")
             case [b"MULTI"]:
@@ -266,14 +279,15 @@ class RedisSession:
 
     async def _publish(self, commands: list[Words]) -> bytes:
         if not (self._may_post or self._grant.name):
-            return error("publishing needs AUTH with the write token or password", "NOAUTH") * len(commands)
-        posts = [_posted(channel, next(self._ids), text) for _, channel, text in commands]
+            refusal = error("publishing needs AUTH with the write token or password", "NOAUTH")
+            return self.logged(refusal) * len(commands)
+        posts = [posted_of(channel, next(self._ids), text) for _, channel, text in commands]
         # A client that subscribes while the disk is written gets none of these, so it must not count.
         before = await self._receivers({channel for _, channel, _ in commands})
         views = await self._publisher.post(posts)
         after = await self._receivers({channel for channel, count in before.items() if count})
         return b"".join(
-            _error_of(view) if view.code else value(min(before[channel], after[channel]))
+            self.logged(_error_of(view)) if view.code else value(min(before[channel], after[channel]))
             for view, (_, channel, _) in zip(views, commands, strict=True)
         )
 
@@ -293,19 +307,17 @@ class RedisSession:
         if refused := self._refuse_reading(names, is_pattern):
             return refused
         try:
-            self._subscriptions.check(names, is_pattern)
-            self._feeds.check_prefixes(len(names), self.address)
+            self._feeds.check_prefixes(self._subscriptions.check(names, is_pattern), self.address)
             if self.reader is None:
                 self.reader = self._feeds.open("redis", self.address)
                 self._seq = newest
-                self._watch = self.reader.watch(())
+                self._subscriptions.watch = self.reader.watch(())
         except Problem as problem:
             return error(f"{problem.code} {problem.detail}")
         answers: list[bytes] = []
         for name in names:
             self._subscriptions.add(name, is_pattern, newest)
             answers.append(self._push(kind.lower(), name, len(self._subscriptions)))
-        self._update_watch()
         return b"".join(answers)
 
     def _unsubscribe(self, kind: bytes, names: Words) -> bytes:
@@ -313,24 +325,19 @@ class RedisSession:
         for name in names or self._subscriptions.names(is_pattern):
             self._subscriptions.remove(name, is_pattern)
             answers.append(self._push(kind.lower(), name, len(self._subscriptions)))
-        self._update_watch()
         return b"".join(answers) or self._push(kind.lower(), None, len(self._subscriptions))
-
-    def _update_watch(self) -> None:
-        if self._watch is not None:
-            self._watch.select(self._subscriptions.prefixes())
 
     # --- messages ---------------------------------------------------------------------------------------
 
     @property
     def is_behind(self) -> bool:
         """Whether `messages` has records to read. Skips those that concern no subscription."""
-        if self._watch is None:
+        if (watch := self._subscriptions.watch) is None:
             return False
-        self._seq = max(self._seq, self._watch.passed[0])
+        self._seq = max(self._seq, watch.passed[0])
         if self._seq >= self._feeds.node.store_statistics().seq:
-            self._watch.rest()
-        return not self._watch.is_resting
+            watch.rest()
+        return not watch.is_resting
 
     # One record can be a message for many patterns, so each message is made only when it is sent.
     def messages(self) -> tuple[int, Iterator[bytes]]:
@@ -339,9 +346,10 @@ class RedisSession:
 
     def _messages(self, subscriptions: Subscriptions, last_seq: int) -> tuple[int, Iterator[bytes]]:
         node, size, end_s = self._feeds.node, 0, trio.current_time() + MATCH_SLICE_S
-        # The watch has the current subscriptions only. A lookup per prefix pays off if more records wait.
-        prefixes = self._watch.prefixes if self._watch and subscriptions is self._subscriptions else ()
-        prefixes = prefixes if len(prefixes) < last_seq - self._seq else ()
+        # Each chunk costs a lookup per prefix, which pays off only if the chunk has more records than that.
+        watched = subscriptions.watch.prefixes if subscriptions.watch else {}
+        prefixes = tuple(watched) if len(watched) < min(last_seq - self._seq, CHUNK_RECORDS) else ()
+        before_ms = replay_before_ms(node.started, node.now()) if self._started_empty else 0
         arrived = node.arrivals(self._seq, CHUNK_RECORDS, prefix=prefixes, bytes_max=FEED_CHUNK_BYTES)
         arrived = [each for each in arrived if each[0] <= last_seq]
         found: list[tuple[Value, ...]] = []
@@ -349,17 +357,19 @@ class RedisSession:
             self._seq = last_seq
         for self._seq, record in arrived:
             if record is not None and is_readable(record, self._grant.read):
-                for head in subscriptions.heads(self._seq, record.id):
-                    found.append((*head, record.raw))
-                    size += len(record.raw)
+                heads = list(subscriptions.heads(self._seq, record.id))
+                if heads and not is_replay(record, before_ms):
+                    payload = payload_of(record)
+                    found += [(*head, payload) for head in heads]
+                    size += len(payload) * len(heads)
             if size >= FEED_CHUNK_BYTES or trio.current_time() > end_s:
                 break
         if self.reader is not None:
             self.reader.count_sent(len(found))
         return size, (self._push(*message) for message in found)
 
-    def _push(self, *items: Value) -> bytes:
-        return array(items, b">" if self._protocol == 3 else b"*")
+    def _push(self, *items: Value | None) -> bytes:
+        return push(items, self._protocol)
 
 
 def _denied(problem: Problem | ReceiptView) -> bytes:
@@ -374,14 +384,3 @@ def _error_of(view: ReceiptView) -> bytes:
 
 def _is_publish(words: Words) -> bool:
     return len(words) == 3 and words[0].upper() == b"PUBLISH"
-
-
-def _posted(channel: bytes, id: str, text: bytes) -> PostedRecord | Problem:
-    if not text:
-        return Problem("empty-field", "Dayfly carries no empty message; send at least one character")
-    try:
-        return PostedRecord(decode(text, exact=True), f"{decode(channel, exact=True)}/{id}")
-    except NotText:
-        return Problem(
-            "bad-request", "channel and message must be UTF-8; encode binary data as base64 or JSON"
-        )

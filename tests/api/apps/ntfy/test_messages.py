@@ -11,6 +11,7 @@ from api.apps.ntfy.message_id import CHOSEN_MS_MAX, id_of, is_id, make_id, time_
 from api.apps.ntfy.messages import Filter, Form, MessageEncoding
 from api.apps.ntfy.posting import BINARY
 from api.feeds.encodings import ExpiredEvent, RecordEvent, RetractedEvent
+from validator.attributes import REDIS_BINARY
 
 T0 = 1_797_492_773_123
 DIGEST = "ff" * 32
@@ -65,6 +66,7 @@ def test_a_full_record_becomes_a_full_message() -> None:
     [
         ({}, {"message": "text", "sequence_id": "1"}),
         ({"type": BINARY}, {"message": "text", "encoding": "base64", "sequence_id": "1"}),
+        ({"type": REDIS_BINARY}, {"message": "text", "encoding": "base64", "sequence_id": "1"}),
         ({"priority": "strange", "actions": "strange"}, {"message": "text", "sequence_id": "1"}),
         ({"series": "disk", "ends": "clear"}, {"event": "message_clear", "sequence_id": "disk"}),
         ({"series": "disk", "ends": "delete"}, {"event": "message_delete", "sequence_id": "disk"}),

@@ -44,7 +44,7 @@ def test_commands_may_arrive_byte_by_byte() -> None:
         b"*1\r\n*1\r\n",
         b"POST / HTTP/1.1\r\n",
         b"x" * 65536,
-        b"x " * 1026 + b"\n",
+        b"x " * 16_386 + b"\n",
         b'ECHO "open\n',
         b"ECHO it's\n",
         b'ECHO "a"b\n',

@@ -1,5 +1,6 @@
 """Real clients of Redis publish on one node and receive from another."""
 
+import json
 import signal
 import socket
 import subprocess
@@ -8,6 +9,7 @@ from collections.abc import Generator, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -15,6 +17,7 @@ import redis
 
 from api import HttpLimits
 from api.apps.redis.resp import array
+from cluster.tokens.entry import new_token
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.foreign import need, node_js
@@ -107,15 +110,14 @@ def test_a_subscriber_gets_what_comes_while_it_listens(nodes: list[NodeProcess],
         (("GET", "key"), "publish and subscribe only"),
         (("PUBLISH", "a"), "wrong number"),
         (("PUBLISH", "a", ""), "empty-field"),
-        (("PUBLISH", "a", b"\xff"), "must be UTF-8"),
+        (("PUBLISH", "a", b"\xff" * 786_433), "at most 786432"),
         (("PUBLISH", ".media", "x"), "bad-id"),
         (("PUBLISH", "a" * 230, "x"), "256"),
         (("PUBLISH", "a", "x" * (2**20 + 1)), "too-large"),
-        (("PUBLISH", "a", "x".encode("utf-16")), "must be UTF-8"),
         (("PUBLISH", b"\xfc", "x"), "must be UTF-8"),
         (("PUBSUB", "OTHER"), "PUBSUB NUMPAT"),
         (("PUBSUB", "CHANNELS", "*" * 257), "256 bytes"),
-        (("PSUBSCRIBE", *range(33)), "32 patterns"),
+        (("PSUBSCRIBE", *range(193)), "192 different patterns"),
     ],
 )
 def test_an_error_leaves_the_connection_open(
@@ -176,6 +178,72 @@ def test_bytes_arrive_unchanged_at_those_whom_the_pattern_names(nodes: list[Node
             1,
         ]
         assert [listener.get_message(timeout=60)["data"] for _ in texts] == texts
+
+
+def test_binary_messages_reach_another_node_byte_for_byte(nodes: list[NodeProcess]) -> None:
+    payloads = [b"\xff\0\1", b"/wAB", "x".encode("utf-16"), bytes(range(256)) * 3072]
+    with client(nodes[0]) as one, client(nodes[1]) as other, other.pubsub() as listener:
+        listener.subscribe("bytes")
+        assert listener.get_message(timeout=60)["data"] == 1
+        for payload in payloads:
+            one.publish("bytes", payload)
+            assert listener.get_message(timeout=60)["data"] == payload
+    binary, text = nodes[1].get("/v1/records?prefix=bytes/&limit=2&since=all")["records"]
+    assert (binary["raw"], binary["attributes"]) == (
+        "/wAB",
+        {"type": "application/octet-stream;redis;base64"},
+    )
+    assert (text["raw"], text.get("attributes", {})) == ("/wAB", {})
+
+
+def test_a_connection_holds_the_users_of_a_web_server(nodes: list[NodeProcess]) -> None:
+    """A client that reconnects names all its channels in one command. These are as long as Channels' own."""
+    names = [f"asgispecific.{number:032}" for number in range(16_384)]
+    with wire(nodes[1]) as server, client(nodes[0]) as one:
+        server.says(b"+OK\r\n", "AUTH", "writer")
+        confirmations = (array(["subscribe", name, count]) for count, name in enumerate(names, 1))
+        server.says(b"".join(confirmations), "SUBSCRIBE", *names)
+        server.says(array(["subscribe", names[0], 16_384]), "SUBSCRIBE", names[0])
+        refusal = b"-ERR too-many a connection can have 16384 channels; use more connections\r\n"
+        server.says(refusal, "SUBSCRIBE", "further")
+        for name in (names[0], names[-1]):
+            one.publish(name, "hi")
+            server.says(array(["message", name, "hi"]))
+    nodes[1].wait_logged("can have 16384 channels")
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_an_unsubscribe_from_nothing_keeps_the_connection(nodes: list[NodeProcess], protocol: int) -> None:
+    with wire(nodes[0]) as listener:
+        listener.line.sendall(b"HELLO %d\nPUNSUBSCRIBE\nQUIT\n" % protocol)
+        with listener.line.makefile("rb") as replies:
+            null = b"_" if protocol == 3 else b"$-1"
+            assert replies.read().endswith(b"punsubscribe\r\n%b\r\n:0\r\n+OK\r\n" % null)
+
+
+def test_refusals_are_logged_once_for_each_kind_and_without_tokens() -> None:
+    token = new_token(Random(1))
+    with lone_node("--redis", str(free_port())) as node:
+        wait_for_port(door(node))
+        with client(node) as one:  # It also tries a subcommand of CLIENT that the node does not know.
+            with pytest.raises(redis.ResponseError, match="unknown command"):
+                one.execute_command(token)
+            for _ in range(3):
+                # phpredis, and so Laravel, raises no exception for a plain `ERR`.
+                with pytest.raises(redis.exceptions.NoPermissionError, match="runs no scripts"):
+                    one.eval("return 1", 0)
+            assert one.pipeline(transaction=False).publish("a", "b").publish("a", "").execute(False)[0] == 0
+        with wire(node) as large:
+            large.line.sendall(b"*3\r\n$7\r\nPUBLISH\r\n$1\r\na\r\n$2000000\r\n")
+            large.says(b"-ERR too-large")
+        node.wait_logged("binary message at most 786432")
+        lines = [json.loads(line) for line in node.log.read_text().splitlines() if "a Redis command" in line]
+    assert [line.get("reason", "")[:15] for line in lines] == [
+        "",
+        "NOPERM this is ",
+        "ERR empty-field",
+        "ERR too-large a",
+    ]
 
 
 def test_pubsub_tells_the_numbers_of_this_node() -> None:

@@ -1,0 +1,111 @@
+"""Which records a subscriber gets as messages, and what its subscriptions take from the node."""
+
+from contextlib import closing
+
+import pytest
+
+from api import Access, Feeds
+from api.apps.redis.channels import SubscriberCounts
+from api.apps.redis.session import RedisSession
+from api.feeds import hub
+from cluster.protocol.codec import wire_record
+from cluster.protocol.engine_io import Now
+from node.admission import PostedRecord
+from node.node import Node
+from storage import StoreLimits, open_store
+from tests.api.live import make_node, post
+from validator import Record, sign
+
+
+@pytest.fixture(autouse=True)
+def ready(monkeypatch):
+    monkeypatch.setattr(Node, "ready", True)
+
+
+async def ask(session, *words):
+    return b"".join([answer async for answer in session.answers([list(words)])])
+
+
+async def subscriber(feeds, *channels):
+    session = RedisSession(feeds, Access(), SubscriberCounts(), "127.0.0.1")
+    assert (await ask(session, b"SUBSCRIBE", *channels)).startswith(b"*3")
+    return session
+
+
+def payloads(session):
+    found = []
+    while session.is_behind:
+        found += [message.split()[-1] for message in session.messages()[1]]
+    return found
+
+
+def copy_from_peer(node, text, age_s, label=""):
+    """Store a record that was stamped `age_s` before the node's start."""
+    stamp = node.started.wall_ms - age_s * 1000
+    record = Record.of(f"news/{text}", text, sign(text), stamp, label)
+    assert node.admission.admit([wire_record(record)], "peer", node.wall_ms()).stored
+
+
+async def test_a_node_that_started_empty_does_not_repeat_the_day():
+    node = make_node()
+    session = await subscriber(Feeds(node), b"news")
+    copy_from_peer(node, "yesterday", 80_000)
+    copy_from_peer(node, "older", 61)
+    copy_from_peer(node, "recent", 59)
+    copy_from_peer(node, "planned", 3600, f"planned: {node.started.wall_ms - 7_200_000}\n")
+    copy_from_peer(node, "alarm", 3600, "tags: report-missing\n")
+    assert payloads(session) == [b"recent", b"planned", b"alarm"]
+
+
+@pytest.mark.parametrize(("restored", "expected"), [(0, []), (1, [b"missed"])])
+async def test_a_node_with_its_records_delivers_all_that_it_has_missed(tmp_path, restored, expected):
+    with closing(open_store(86_400_000, StoreLimits(), tmp_path)) as store:
+        for _ in range(restored):
+            post(make_node(store), "saved")
+    with closing(open_store(86_400_000, StoreLimits(), tmp_path)) as store:
+        node = make_node(store)
+        session = await subscriber(Feeds(node), b"news")
+        copy_from_peer(node, "missed", 3600)
+        assert payloads(session) == expected
+
+
+@pytest.mark.parametrize("step_s", [-3600, 3600], ids=["set back", "asleep"])
+async def test_a_step_of_the_clock_hides_no_new_message(monkeypatch, step_s):
+    node = make_node()
+    session = await subscriber(Feeds(node), b"news")
+    monkeypatch.setattr(node, "now", lambda: Now(node.started.s + 1, node.started.wall_ms + step_s * 1000))
+    copy_from_peer(node, "new", max(-step_s, 0))
+    assert payloads(session) == [b"new"]
+
+
+async def test_only_the_ports_own_type_is_decoded():
+    node = make_node()
+    session = await subscriber(Feeds(node), b"a")
+    own, of_ntfy = "application/octet-stream;redis;base64", "application/octet-stream;base64"
+    posts = [("/wAB", {"type": own}), ("/wAB", {"type": of_ntfy}), ("/wAB", {"title": own})]
+    posts += [("no-base64", {"type": own}), ("ü", {"type": own})]
+    node.submit_many([PostedRecord(raw, f"a/{n}", None, given) for n, (raw, given) in enumerate(posts)])
+    assert payloads(session) == [b"\xff\0\1", b"/wAB", b"/wAB", b"no-base64", "ü".encode()]
+
+
+async def test_a_channel_and_a_pattern_with_one_prefix_end_separately():
+    node = make_node()
+    feeds = Feeds(node)
+    session = await subscriber(feeds, b"a")
+    await ask(session, b"PSUBSCRIBE", b"a/*")
+    await ask(session, b"PUNSUBSCRIBE")
+    assert payloads(session) == []
+    post(node, "unrelated", "b/1")
+    assert not feeds.due
+    post(node, "mine", "a/1")
+    assert payloads(session) == [b"mine"]
+    session.close(cut=False)
+    assert feeds.watches.size == 0
+
+
+async def test_each_subscription_counts_once_in_the_pool_of_the_feeds(monkeypatch):
+    """These names are not UTF-8, so they all have the same prefix."""
+    monkeypatch.setattr(hub, "PREFIXES_MAX", 4)
+    session = await subscriber(Feeds(make_node()), b"\xfd", b"\xfe", b"\xff")
+    assert (await ask(session, b"SUBSCRIBE", b"\xff")).startswith(b"*3")
+    assert (await ask(session, b"SUBSCRIBE", b"\xfc")).startswith(b"-ERR busy")
