@@ -12,6 +12,7 @@ from cluster.protocol import messages as m
 from cluster.protocol.messages import DIGEST_BYTES, NODE_ID_BYTES, Message, WireRecord
 from cluster.protocol.table_messages import TableMessage, TokenPoll
 from validator import ExtendedRecord, Record
+from validator.label import label_ttl_ms
 
 # Fits the largest record.
 FRAME_BYTES_MAX: Final = 1024 * 1024 + 4096
@@ -25,6 +26,10 @@ BATCH_BYTES: Final = 64 * 1024
 
 # At most: one array header, three string headers and one integer.
 RECORD_OVERHEAD_BYTES: Final = 24
+
+# A record with a shorter TTL of its own may expire before pings find it missing. This leaves time for several
+# repairs, even where the clocks are a minute apart and an old peer does not compare the last two minutes.
+REPAIRABLE_TTL_MS_MIN: Final = 300_000
 
 # Flag: an unknown type ends the link. Without it the frame is skipped, so later releases can add messages.
 CRITICAL: Final = 1
@@ -270,9 +275,15 @@ def encode_push(records: Sequence[Record], origin: bytes = b"", mesh: int = 0) -
     """Encode one of `batches`. See `Push` for `origin` and `mesh`."""
     # `mesh` 0 makes receivers announce these to each other. After a silent link failure, pings would miss a
     # short-lived record and find a tombstone late.
-    if ExtendedRecord in map(type, records) and any(r.cut_ms or r.is_tombstone for r in records):
+    if ExtendedRecord in map(type, records) and any(map(_cannot_wait_for_pings, records)):
         mesh = 0
     return encode(m.Push([wire_record(r) for r in records], origin, mesh))
+
+
+def _cannot_wait_for_pings(record: Record) -> bool:
+    if record.cut_ms:
+        return (label_ttl_ms(record.label) or 0) < REPAIRABLE_TTL_MS_MIN
+    return record.is_tombstone
 
 
 def join_pushes(frames: Sequence[bytes]) -> list[bytes]:

@@ -1,10 +1,13 @@
 """A full mesh announces nothing while all goes well, and still repairs what an origin could not send."""
 
+from functools import partial
+from random import Random
+
 import pytest
 
 from storage import StoreLimits
 from tests.sim.glomers import glomers
-from tests.sim.host import Host
+from tests.sim.host import SYNC_INTERVAL_S, Host
 from tests.sim.plan import LOST_TYPES
 from tests.sim.scale import Cluster, Setup
 from tests.sim.world import Machine, World
@@ -66,11 +69,50 @@ def test_a_short_lived_record_is_a_sign_of_life_too() -> None:
     cluster, (origin, *_) = settled(5)
     origin.submit("usual", "raw")
     cluster.world.run(0.3)
-    origin.submit("short", "raw", 600)
+    origin.submit("short", "raw", 299)
     cluster.world.run(0.2)
     cluster.probe.reset()
     cluster.world.run(2)
     assert cluster.probe.messages["IHave"] == 0
+
+
+@pytest.mark.parametrize(("ttl_s", "is_announced"), [(299, True), (300, False)])
+def test_a_record_that_lives_five_minutes_is_not_announced(ttl_s: int, is_announced: bool) -> None:
+    cluster, (origin, *_) = settled(5)
+    origin.submit("own", "raw", ttl_s)
+    cluster.world.run(5)
+    assert bool(cluster.probe.messages["IHave"]) == is_announced
+
+
+def slowest_repair_s(seed: int, ttl_s: int | None, seconds: int) -> float:
+    """Post a stream while links fall silent, and return the longest time until all nodes had a record.
+
+    The links of the first node stay up, so all nodes are always connected through it.
+    """
+    rng, world = Random(seed), World(seed, (0.001, 0.05))
+    machines = [Machine(f"10.0.0.{n}:7946", rng.randint(-25_000, 25_000)) for n in range(rng.randint(3, 6))]
+    hosts = [Host(world, machine) for machine in machines]
+    world.run(10)
+    on_their_way: list[bytes] = []
+    slowest_s = 0.0
+    for second in range(seconds + 30):
+        if second < seconds:
+            on_their_way.append(rng.choice(hosts).submit(str(second), "raw", ttl_s).record.digest)
+        if rng.random() < 0.2:
+            one, other = (host.address for host in rng.sample(hosts[1:], 2))
+            pairs = {(one, other), rng.choice([(one, other), (other, one)])}
+            world.cut |= pairs
+            world.at(world.now_s + rng.uniform(1, 40), partial(world.cut.difference_update, pairs))
+        world.run(1)
+        slowest_s = max([slowest_s, *(world.now_s - world.posted[digest][1] for digest in on_their_way)])
+        on_their_way = [digest for digest in on_their_way if not all(host.has(digest) for host in hosts)]
+    return slowest_s
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_such_records_go_around_silent_links_within_a_sync_interval(seed: int) -> None:
+    """The stream lasts longer than their TTL, so some expire while others are repaired."""
+    assert 1 < slowest_repair_s(seed, 300, 400) <= SYNC_INTERVAL_S
 
 
 def test_an_origin_may_die_after_its_sign_of_life() -> None:
