@@ -84,18 +84,19 @@ def test_a_record_that_lives_five_minutes_is_not_announced(ttl_s: int, is_announ
     assert bool(cluster.probe.messages["IHave"]) == is_announced
 
 
-def slowest_repair_s(seed: int, ttl_s: int | None, seconds: int) -> float:
+def slowest_repair_s(seed: int, ttl_s: int | None, skew_s: int, seconds: int = 330) -> float:
     """Post a stream while links fall silent, and return the longest time until all nodes had a record.
 
-    The links of the first node stay up, so all nodes are always connected through it.
+    The links of the first node stay up, so all nodes are always connected through it. Their clocks are up
+    to `skew_s` apart.
     """
     rng, world = Random(seed), World(seed, (0.001, 0.05))
-    machines = [Machine(f"10.0.0.{n}:7946", rng.randint(-25_000, 25_000)) for n in range(rng.randint(3, 6))]
+    machines = [Machine(f"10.0.0.{n}:7946", rng.randint(0, skew_s * 1000)) for n in range(rng.randint(3, 6))]
     hosts = [Host(world, machine) for machine in machines]
     world.run(10)
     on_their_way: list[bytes] = []
     slowest_s = 0.0
-    for second in range(seconds + 30):
+    for second in range(seconds + 90):
         if second < seconds:
             on_their_way.append(rng.choice(hosts).submit(str(second), "raw", ttl_s).record.digest)
         if rng.random() < 0.2:
@@ -109,10 +110,14 @@ def slowest_repair_s(seed: int, ttl_s: int | None, seconds: int) -> float:
     return slowest_s
 
 
-@pytest.mark.parametrize("seed", range(2))
-def test_such_records_go_around_silent_links_within_a_sync_interval(seed: int) -> None:
-    """The stream lasts longer than their TTL, so some expire while others are repaired."""
-    assert 1 < slowest_repair_s(seed, 300, 400) <= SYNC_INTERVAL_S
+@pytest.mark.heavy
+@pytest.mark.parametrize("skew_s", [0, 50])
+def test_such_records_go_around_silent_links_within_a_sync_interval(skew_s: int) -> None:
+    """The stream lasts longer than their TTL, so some expire while others are repaired.
+
+    Like any record, one from a fast clock is compared only when the slower clock has passed its stamp.
+    """
+    assert 1 < slowest_repair_s(1, 300, skew_s) <= SYNC_INTERVAL_S + skew_s
 
 
 def test_an_origin_may_die_after_its_sign_of_life() -> None:
