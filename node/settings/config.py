@@ -98,6 +98,9 @@ def _check_together(found: Mapping[str, Any], labels: Mapping[str, str]) -> None
             raise ConfigError(f"{label}: also set --public-url, to the server that you type into the app")
         if upstream in own_urls:
             raise ConfigError(f"{label}: {upstream} is your own server; write for example https://ntfy.sh")
+    if (found["redis_ttl"] or 0) * 1000 > found["ttl"]:
+        label, most = labels["redis_ttl"], f"{found['ttl'] / 1000:g}s"
+        raise ConfigError(f"{label}: {found['redis_ttl']}s is longer than --ttl; use at most {most}, or off")
     if len(found["target"]) > TARGETS_MAX:
         raise ConfigError(f"{labels['target']}: there are too many targets; use at most {TARGETS_MAX}")
     if found["target"] and found["files"] == "off":

@@ -113,6 +113,9 @@ class Settings:
         "Address for other nodes. Port 0 means any free port; with --lan, 7946 if it is free.")
     redis: tuple[str, int] | None = _one("redis", "", values.redis_address, "HOST:PORT",
         "Address where clients of Redis can publish and subscribe. A port alone is for this machine only.")
+    redis_ttl_s: int | None = _one("redis-ttl", "off", values.redis_ttl_s, "DURATION",
+        "A shorter life than --ttl for the messages of Redis clients, such as 5m. A node that is cut off for"
+        " longer loses such messages without an alarm.")
     join: tuple[str, ...] = _many("join", values.join_address, tuple, "HOST:PORT",
         "Peer address of a node that is already in the cluster. Repeat the flag for more nodes.")
     join_timeout_s: float = _one("join-timeout", "30s", duration_s, "DURATION",

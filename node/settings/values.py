@@ -95,6 +95,19 @@ def redis_address(text: str) -> tuple[str, int] | None:
     return host or "127.0.0.1", port
 
 
+def redis_ttl_s(text: str) -> int | None:
+    if text in ("", "off"):
+        return None
+    from validator import TTL_S_MIN
+
+    ttl_s = duration_s(text, math.inf)
+    if ttl_s < TTL_S_MIN or not ttl_s.is_integer():
+        raise ValueError(
+            f"{text!r} is not allowed; use off, or whole seconds from {TTL_S_MIN}s on, such as 5m"
+        )
+    return int(ttl_s)
+
+
 def peer_address(text: str) -> tuple[str, int]:
     """The host is empty for `:7946`."""
     return parse_address(text, host_optional=True)

@@ -15,7 +15,7 @@ from validator.series import is_notice, is_planned
 BINARY_BYTES_MAX: Final = RAW_BYTES_MAX // 4 * 3
 
 
-def posted_of(channel: bytes, id: str, payload: bytes) -> PostedRecord | Problem:
+def posted_of(channel: bytes, id: str, payload: bytes, ttl_s: int | None) -> PostedRecord | Problem:
     """Return the record for a `PUBLISH`, or why there is none. `id` is the part after the channel."""
     if not payload:
         return Problem("empty-field", "Dayfly carries no empty message; send at least one character")
@@ -24,11 +24,11 @@ def posted_of(channel: bytes, id: str, payload: bytes) -> PostedRecord | Problem
     except UnicodeDecodeError:
         return Problem("bad-request", "the name of a channel must be UTF-8")
     with suppress(UnicodeDecodeError):
-        return PostedRecord(payload.decode(), id)
+        return PostedRecord(payload.decode(), id, ttl=ttl_s)
     if len(payload) > BINARY_BYTES_MAX:
         most = f"at most {BINARY_BYTES_MAX} are allowed"
         return Problem("too-large", f"the binary message has {len(payload)} bytes; {most}")
-    return PostedRecord(b64encode(payload).decode(), id, attributes={"type": REDIS_BINARY})
+    return PostedRecord(b64encode(payload).decode(), id, attributes={"type": REDIS_BINARY}, ttl=ttl_s)
 
 
 def payload_of(record: Record) -> bytes | str:

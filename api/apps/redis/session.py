@@ -281,7 +281,8 @@ class RedisSession:
         if not (self._may_post or self._grant.name):
             refusal = error("publishing needs AUTH with the write token or password", "NOAUTH")
             return self.logged(refusal) * len(commands)
-        posts = [posted_of(channel, next(self._ids), text) for _, channel, text in commands]
+        ttl_s = self._feeds.node.config.redis_ttl_s
+        posts = [posted_of(channel, next(self._ids), text, ttl_s) for _, channel, text in commands]
         # A client that subscribes while the disk is written gets none of these, so it must not count.
         before = await self._receivers({channel for _, channel, _ in commands})
         views = await self._publisher.post(posts)

@@ -88,6 +88,17 @@ async def test_only_the_ports_own_type_is_decoded():
     assert payloads(session) == [b"\xff\0\1", b"/wAB", b"/wAB", b"no-base64", "ü".encode()]
 
 
+@pytest.mark.parametrize(("setting", "life_s"), [("off", 86_400), ("5m", 300), ("24h", 86_400)])
+async def test_redis_ttl_shortens_only_the_life_of_the_ports_messages(setting, life_s):
+    node = make_node(redis_ttl=setting)
+    session = await subscriber(Feeds(node), b"a")
+    for payload in (b"text", b"\xff"):
+        assert await ask(session, b"PUBLISH", b"a", payload) == b":1\r\n"
+    post(node, "over HTTP", "a/1")
+    lives_ms = [node.ends_at(record) - record.time_stamp for _, record in node.arrivals(0, 10)]
+    assert lives_ms == [life_s * 1000, life_s * 1000, 86_400_000]
+
+
 async def test_a_channel_and_a_pattern_with_one_prefix_end_separately():
     node = make_node()
     feeds = Feeds(node)
