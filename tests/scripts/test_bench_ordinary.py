@@ -28,3 +28,14 @@ def test_saved_posts_are_compared_with_jetstream():
     cases = medians(bench("jetstream", "--json", timeout_s=550))
     ratio = cases["dayfly"]["one_by_one_cpu_us"] / cases["JetStream"]["one_by_one_cpu_us"]
     assert cases["dayfly"]["one_by_one_cpu_us_ratio"] == pytest.approx(ratio)
+
+
+@pytest.mark.heavy
+@pytest.mark.timeout(300)
+def test_the_redis_port_is_compared_with_redis():
+    need("redis-server")
+    cases = medians(bench("redis", "--messages=10", "--json", timeout_s=280))
+    assert list(cases) == ["Redis", "open", "closed"]
+    for figure in ("p50_ms", "awaited_per_s", "pipelined_per_s"):
+        ratio = cases["closed"][figure] / cases["Redis"][figure]
+        assert cases["closed"][f"{figure}_ratio"] == pytest.approx(ratio, rel=0.01)

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from scripts.benches.backplane import BACKPLANE_COMPARED, backplane_cases
 from scripts.benches.cli.namespaces import EXIT_NOT_PERMITTED, run_on_hosts
 from scripts.benches.command import measure_commands
 from scripts.benches.fanout import measure_fanout
@@ -105,6 +106,22 @@ def jetstream(**report: Any) -> None:
     if shutil.which("nats-server") is None:
         raise click.UsageError("nats-server is not installed; run .ci/install")
     run_cases("jetstream", jetstream_cases(), compared=list(LOADS), **report)
+
+
+@bench.command()
+@click.option(
+    "--messages",
+    default=300,
+    show_default=True,
+    type=click.IntRange(1, 5_000),
+    help="For the latency. The rates take 10 and 100 times as many.",
+)
+@reported
+def redis(messages: int, **report: Any) -> None:
+    """Measure the Redis port of open and closed nodes beside Redis. This needs redis-server."""
+    if shutil.which("redis-server") is None:
+        raise click.UsageError("redis-server is not installed; run .ci/install")
+    run_cases("redis", backplane_cases(messages), compared=BACKPLANE_COMPARED, **report)
 
 
 @bench.command()
