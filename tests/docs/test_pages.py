@@ -263,6 +263,18 @@ def test_http(nas, tmp_path):
         assert json.loads(page.run("-X DELETE"))["result"] == "retracted"
 
 
+def test_backplane(nas):
+    """`tests/api/apps/redis/test_frameworks.py` runs the frameworks themselves."""
+    need("redis-cli")
+    port, text = free_port(), (ROOT / "docs/backplane.md").read_text()
+    nas.restart_with(re.search("```toml\n(.*?)```", text, re.DOTALL)[1].replace("6379", str(port)))
+    with following("docs/backplane.md", nas) as page:
+        token = page.run("dayfly token add").strip()
+    assert nas.type(f"REDISCLI_AUTH={token} redis-cli -p {port} publish 'socket.io#/#' hello") == "0\n"
+    [record] = nas.client().list(prefix="socket.io")
+    assert record.attributes == {"ttl": "300"}
+
+
 def test_integrations(tmp_path):
     """`test_recipes.py` and `test_pings.py` run the examples of other programs, each with the real one."""
     need("redis-cli", "mosquitto", "mosquitto_pub")
