@@ -53,6 +53,7 @@ class LimitsView(msgspec.Struct, frozen=True):
     """All limits of this node. Each name ends with its unit."""
 
     ttl_ms: int
+    redis_life_ms: int | None
     sync_interval_s: float
     future_ms_max: int
     id_bytes_max: int
@@ -409,6 +410,7 @@ def _limits_view(feeds: Feeds, limits: HttpLimits, fields: ApplicationFields) ->
     config, store = feeds.node.config, feeds.node.store_statistics()
     return LimitsView(
         ttl_ms=config.ttl_ms,
+        redis_life_ms=config.redis_life_ms,
         sync_interval_s=config.sync_interval_s,
         future_ms_max=FUTURE_MS_MAX,
         id_bytes_max=ID_BYTES_MAX,

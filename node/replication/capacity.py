@@ -8,6 +8,8 @@ from validator import RAW_BYTES_MAX
 NEARLY_FULL: Final = 0.9
 
 FULL_FIX: Final = "post less or with a shorter ttl, or restart that node with a higher limit"
+# The advice instead, on a node whose Redis messages live as long as all other records.
+REDIS_FULL_FIX: Final = "let Redis messages expire early with --redis-ttl 5m, post less, or raise the limit"
 
 # What can keep a file out: `--files-max`, the disk's reserve, or the number of files.
 FileLimit = Literal["quota", "disk", "count"]

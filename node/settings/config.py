@@ -33,6 +33,13 @@ class Config(Settings):
     is_demo: bool = False
 
     @property
+    def redis_life_ms(self) -> int | None:
+        """How long the messages of the Redis port live; None without that port."""
+        if self.redis is None:
+            return None
+        return self.ttl_ms if self.redis_ttl_s is None else self.redis_ttl_s * 1000
+
+    @property
     def access(self) -> NodeAccess:
         """What clients without credentials may do."""
         protects_posts = self.private or self.auth_password is not None or self.write_token is not None

@@ -3,11 +3,14 @@
 import json
 
 import pytest
+from msgspec.json import decode
 
 from dayfly import Client
+from dayfly.cli.doctor.contents import content_findings
+from dayfly.cli.doctor.node_state import NodeState
 from tests.dayfly.commands import ENVIRONMENT, Result, dayfly
 from tests.forked import run_forked
-from tests.processes import ROOT, cluster, wait_until
+from tests.processes import ROOT, cluster, free_port, wait_until
 
 
 def flood(node, count):
@@ -21,6 +24,23 @@ def define(node, name):
 
 def texts(node, prefix):
     return [record["raw"] for record in node.listing() if record["id"].startswith(prefix)]
+
+
+@pytest.mark.parametrize(("redis_ttl", "is_advised"), [("off", True), ("5m", False)])
+def test_the_advice_names_redis_ttl_where_it_is_missing(redis_ttl, is_advised):
+    with cluster("--name", "pi", "--records-max", "50") as nodes:
+        pi = nodes.add("--redis", str(free_port()), "--redis-ttl", redis_ttl).wait_ready()
+        flood(pi, 100)
+        wait_until(lambda: "pi full" in Client(pi.url).status().summary, "the store is full")
+        [warning] = [each for each in Client(pi.url).status().warnings if "full" in each.found]
+        assert warning.found == "pi refuses posts: its store is full (--records-max 50), mostly of logs/"
+        assert ("--redis-ttl 5m" in warning.fix) == is_advised
+        [store] = [
+            each
+            for each in content_findings(decode(pi.ask("GET", "/v1/node").body, type=NodeState))
+            if each.check == "store"
+        ]
+        assert ("--redis-ttl 5m" in store.fix) == is_advised
 
 
 def test_a_small_node_is_named_by_the_others_and_warns_its_readers():

@@ -17,6 +17,7 @@ class Limits(msgspec.Struct, frozen=True):
     records_max: int
     bytes_max: int
     raw_bytes_max: int
+    redis_life_ms: int | None = None
 
 
 class Clients(msgspec.Struct, frozen=True):

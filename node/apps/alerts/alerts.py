@@ -48,6 +48,7 @@ class Environment:
         save_error: says why the registry cannot be saved.
         url_error: says why this node cannot send to a destination's URL.
         expired_plans, last_expired: records of the journal that have expired before this start.
+        lacks_redis_ttl: see `StoreCheck`.
     """
 
     node_id: str
@@ -70,6 +71,7 @@ class Environment:
     url_error: Callable[[str], str]
     expired_plans: Iterable[Record] = ()
     last_expired: Sequence[Record] = ()
+    lacks_redis_ttl: bool = False
 
 
 class Alerts:
@@ -117,7 +119,7 @@ class Alerts:
             lambda: [journal_finding(store, env.now().wall_ms)],
             lambda: [clock_finding(env.clock_error())],
             lambda: [unsent_finding(env.unsent, env.now().wall_ms)],
-            StoreCheck(self.health, store, env.now),
+            StoreCheck(self.health, store, env.now, lacks_redis_ttl=env.lacks_redis_ttl),
         ]
         context = NodeContext(
             node_id=env.node_id,

@@ -61,6 +61,7 @@ class AlertsApplication(Application):
             url_error=url_error,
             expired_plans=() if durability is None else durability.report.take_expired_plans(),
             last_expired=() if durability is None else durability.report.take_last_expired(),
+            lacks_redis_ttl=core.config.redis_life_ms == core.config.ttl_ms,
         )
         self.alerts = Alerts(environment, values, self._restore)
         self._logged: tuple[NodeTrouble, ...] = ()

@@ -21,7 +21,7 @@ from node.apps.alerts.members.health import (
     warning_finding,
 )
 from node.apps.alerts.plans.plan import TEXT_BYTES_MAX
-from node.replication.capacity import FULL_FIX, NEARLY_FULL, is_store_full, share_used
+from node.replication.capacity import FULL_FIX, NEARLY_FULL, REDIS_FULL_FIX, is_store_full, share_used
 from node.replication.unsent_posts import describe_loss
 from storage import Store, StoreReader, StoreUnreadable, has_room_for_alarm, journal_of
 from validator import Record
@@ -85,9 +85,17 @@ def clock_finding(error: str) -> HealthFinding | None:
 
 
 class StoreCheck:
-    """Finds a full store and a nearly full one, each with hysteresis."""
+    """Finds a full store and a nearly full one, each with hysteresis.
 
-    def __init__(self, health: Health, store: Store, clock: Callable[[], Now]) -> None:
+    Args:
+        lacks_redis_ttl: the node has a Redis port without `--redis-ttl`. Only the node itself knows that, so
+            the text of a full store then ends with the fix, as that of a warning always does.
+    """
+
+    def __init__(
+        self, health: Health, store: Store, clock: Callable[[], Now], *, lacks_redis_ttl: bool = False
+    ) -> None:
+        self._lacks_redis_ttl = lacks_redis_ttl
         self._health = health
         self._store = store
         self._clock = clock
@@ -106,11 +114,12 @@ class StoreCheck:
         elif used < RELIEF_SHARE or now.s >= self._full_s + CALM_S:
             self._text = ""
         if self._text:
-            yield HealthFinding(STORE, self._text, is_full and not self._has_room_for_alarms(), "full")
+            text = f"{self._text}; {REDIS_FULL_FIX}" if self._lacks_redis_ttl else self._text
+            yield HealthFinding(STORE, text, is_full and not self._has_room_for_alarms(), "full")
         if self._warns(used, now):
             self._warning = self._warning or _describe(self._store, now)
             nearly = f"will refuse posts if its store grows further: it is nearly full {self._warning}"
-            yield warning_finding(STORE, f"{nearly}; {FULL_FIX}")
+            yield warning_finding(STORE, f"{nearly}; {REDIS_FULL_FIX if self._lacks_redis_ttl else FULL_FIX}")
         else:
             self._warning = ""
 

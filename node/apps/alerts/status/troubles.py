@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from node.apps.alerts.members.health import STORE, UNSENT, WARNING, NodeTrouble, has_own_fix
-from node.replication.capacity import FULL_FIX
+from node.replication.capacity import FULL_FIX, REDIS_FULL_FIX
 from node.replication.unsent_posts import loss_fix
 from node.schema.notify import WarningView
 
@@ -17,7 +17,7 @@ def shown_troubles(troubles: Sequence[NodeTrouble]) -> list[NodeTrouble]:
 def trouble_warning(name: str, trouble: NodeTrouble) -> WarningView:
     """Return a trouble of the node with this name, and its fix."""
     text, fix = trouble.text, f"run dayfly doctor on {name}"
-    if has_own_fix(trouble) and "; " in text:
+    if (has_own_fix(trouble) or text.endswith(REDIS_FULL_FIX)) and "; " in text:
         text, _, fix = text.rpartition("; ")
     elif trouble.kind == STORE:
         fix = FULL_FIX

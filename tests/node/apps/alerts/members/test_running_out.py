@@ -173,7 +173,7 @@ def test_if_two_nodes_name_a_token_at_once_one_withdraws_before_anything_is_sent
 def test_a_store_warns_after_ten_minutes_above_90_percent_and_until_it_is_below_85(world, monkeypatch):
     def start():
         health = world.start()
-        health.checks.append(StoreCheck(health, store, world.now))
+        health.checks.append(StoreCheck(health, store, world.now, lacks_redis_ttl=True))
         return health
 
     def at(minutes, records):
@@ -187,6 +187,7 @@ def test_a_store_warns_after_ten_minutes_above_90_percent_and_until_it_is_below_
     assert not any(at(*each) for each in quiet)
     assert at(81, 95) == ["store?"]
     assert "(--records-max 100)" in node.own[0].text
+    assert "--redis-ttl 5m" in trouble_warning("pi", node.own[0]).fix
     node = start()
     assert [at(82, 86), at(83, 100), at(84, 85), at(85, 84)] == [
         ["store?"],
