@@ -28,11 +28,14 @@ def texts(node, prefix):
 
 @pytest.mark.parametrize(("redis_ttl", "is_advised"), [("off", True), ("5m", False)])
 def test_the_advice_names_redis_ttl_where_it_is_missing(redis_ttl, is_advised):
+    def of_store(node):
+        return [each for each in Client(node.url).status().warnings if "its store is full" in each.found]
+
     with cluster("--name", "pi", "--records-max", "50") as nodes:
         pi = nodes.add("--redis", str(free_port()), "--redis-ttl", redis_ttl).wait_ready()
         flood(pi, 100)
-        wait_until(lambda: "pi full" in Client(pi.url).status().summary, "the store is full")
-        [warning] = [each for each in Client(pi.url).status().warnings if "full" in each.found]
+        wait_until(lambda: bool(of_store(pi)), "the store is full")
+        [warning] = of_store(pi)
         assert warning.found == "pi refuses posts: its store is full (--records-max 50), mostly of logs/"
         assert ("--redis-ttl 5m" in warning.fix) == is_advised
         [store] = [
