@@ -196,6 +196,15 @@ def test_the_active_view_grows_with_the_logarithm(size: int, links: int) -> None
     assert local.hyparview.active_max == links
 
 
+@pytest.mark.parametrize(("lost", "is_due"), [(1, False), (ACTIVE_SLACK, False), (ACTIVE_SLACK + 1, True)])
+def test_a_lost_link_is_replaced_at_once_only_if_the_active_view_is_short(lost, is_due):
+    local = large()
+    local.hyparview.tick(now(1.0))
+    for number in range(450, 450 + lost):
+        local.down(number, 1.01)
+    assert (local.hyparview.deadline_s == 1.01) is is_due
+
+
 # --- accepting and closing links ------------------------------------------------------------------------
 
 

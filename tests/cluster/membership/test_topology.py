@@ -99,3 +99,19 @@ def test_only_the_first_mention_of_a_goodbye_changes_the_reach():
     assert topology.reach_version == reach_version
     topology.put(Links(Profile(b), 2, me, stopped=gone + unknown), 0.0)
     assert topology.reach_version > reach_version
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "parent"),
+    [("", "a", "a"), ("a", "", None), ("b", "ab", "a"), ("a", "ab", "a"), ("ab", "b", "b"), ("ab", "a", "a")],
+)
+def test_the_path_to_a_far_node_follows_the_entries_of_the_peers(before, after, parent):
+    """`before` and `after` are the peers that have a link with the far node."""
+    me, a, b, far = NODES[:4]
+    peers = {"a": a, "b": b}
+    topology = Topology(me, [a, b])
+    for number, linked in enumerate((before, after), 1):
+        for name, peer in peers.items():
+            topology.put(Links(Profile(peer), number, me + far * (name in linked)), 0.0)
+        found = topology.reached.get(far)
+    assert found == peers.get(parent)

@@ -1,12 +1,20 @@
 """The members as one node sees them."""
 
+from random import Random
+from types import SimpleNamespace
+
 import pytest
 
-from cluster.membership.roster import KnownNode
+from cluster.membership.candidates import Candidates
+from cluster.membership.member_list import MemberList
+from cluster.membership.roster import KnownNode, Roster
+from cluster.membership.topology import Topology
+from cluster.protocol.engine_io import Now
 from cluster.protocol.messages import Profile
-from cluster.registry.machines import RELAYED_S_MIN, Machine, MemberValue
+from cluster.registry.machines import RELAYED_S_MIN, Machine, Machines, MemberValue
+from cluster.registry.table import RegistryTable
 
-NODE = bytes(16)
+ME, NODE, RESTARTED = (bytes([number]) * 16 for number in range(3))
 NAS = MemberValue("nas", NODE.hex(), 1)
 
 
@@ -29,3 +37,27 @@ def test_a_peer_is_met_at_once_and_a_relayed_node_after_a_while(address, left_s,
 
 def test_a_member_that_was_never_reached_is_not_met():
     assert not Machine("id", NAS, True, NODE.hex(), None).was_met(100)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "arrived_s"),
+    [([NODE, NODE, NODE], 10), ([NODE, None, NODE], 30), ([NODE, NODE, RESTARTED], 30)],
+    ids=["it stays", "it returns", "it restarts"],
+)
+def test_a_member_that_only_the_member_list_knows_arrives_anew_after_a_break(nodes, arrived_s):
+    """`nodes` has the node that runs for the member at 10, 20 and 30 s. The roster knows none of them."""
+    table, reached = RegistryTable(), {}
+    liveness = SimpleNamespace(
+        roster=Roster(Topology(ME, ()), {}),
+        members=MemberList(ME),
+        reached=lambda: reached,
+        hears_facts=False,
+    )
+    machines = Machines(table, None, Candidates(ME, (), (), Random(1)), liveness)
+    for now_s, node in zip((10, 20, 30), nodes, strict=True):
+        reached = {node.hex(): "nas"} if node else {}
+        if node:
+            table.merge(table.edit("member/nas", MemberValue("nas", node.hex(), 1), now_s), bounded=False)
+        machines.follow(Now(now_s, now_s * 1000))
+    (machine,) = machines.others()
+    assert machine.known == KnownNode(Profile(nodes[-1]), arrived_s)

@@ -10,7 +10,7 @@ import pytest
 
 from cluster.broadcast.pull import FOUND_MAX, MISSING_MAX, SHARE_MAX
 from cluster.protocol.codec import RECORD_OVERHEAD_BYTES, FrameReader, encode, encode_push, wire_record
-from cluster.protocol.engine_io import MessageReceived
+from cluster.protocol.engine_io import MessageReceived, RecordsReceived
 from cluster.protocol.messages import (
     IHAVE_DIGESTS_MAX,
     Fetch,
@@ -22,12 +22,14 @@ from cluster.protocol.messages import (
     Reconciled,
     WireRecord,
 )
+from cluster.protocol.replica import Admitted
 from cluster.sync.negentropy_wire import INFINITY, RangeWriter
 from cluster.sync.reconciliation import ANNOUNCED_MAX, SYNC_FRAME_BYTES_MAX
-from cluster.sync.session import FRUITLESS_S_MAX, LARGE_S, RECORD_S, Session
+from cluster.sync.session import FRUITLESS_S_MAX, LARGE_S, RECORD_S, Phase, Session
 from storage import StoreLimits
+from tests.cluster.engine.meshes import make
 from tests.fakes.mesh import HOUR_MS, Mesh, MeshLink, MeshNode
-from validator import Record, sign
+from validator import Record, key_bound, sign
 
 INTERVAL_S = 20.0
 
@@ -100,6 +102,35 @@ def test_records_that_only_a_full_store_holds_reach_its_peer_within_an_interval(
 def tells(frame: bytes) -> bool:
     """Return whether a frame contains or announces records."""
     return any(isinstance(m, Push | IHave) for m in FrameReader().feed(frame))
+
+
+@pytest.mark.parametrize(
+    ("age_h", "began_empty", "others", "request_type"),
+    [
+        (1, False, {"known": [b"2"]}, Fetch),
+        (1, False, {"known": [b"2", b"3"]}, Reconcile),
+        (1, False, {"ignored": [b"2", b"3"]}, Reconcile),
+        # These records may have expired on their way, and an empty node needs all that follows them.
+        (25, False, {"ignored": [b"2", b"3"]}, Fetch),
+        (1, True, {"ignored": [b"2", b"3"]}, Fetch),
+    ],
+)
+def test_a_copy_gives_way_to_a_comparison_after_a_mostly_useless_page(
+    age_h, began_empty, others, request_type
+):
+    """The page brings one new record, and `others`."""
+    mesh = make(2)
+    node, peer = mesh.nodes
+    now = node.now()
+    after_ms = now.wall_ms - age_h * HOUR_MS
+    session = Session(peer.node_id, 0, now.wall_ms, now.s, joining=False, peer_records=9)
+    session.phase, session.after, session.began_empty = Phase.COPYING, key_bound(after_ms), began_empty
+    reconciliation = node.engine._reconciliation
+    reconciliation._sessions[peer.node_id] = session
+    admitted = Admitted(stored=[b"1"], **others)
+    page = RecordsReceived(peer.node_id, admitted, of_page=True, last=key_bound(after_ms + 1), more=True)
+    (request,) = reconciliation.received(page, now)
+    assert type(request.message) is request_type
 
 
 def test_a_page_that_repeats_its_place_ends_the_link() -> None:
