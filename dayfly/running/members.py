@@ -257,7 +257,12 @@ class Members:
         return sorted({e.name for e in self._shared_entries() if not e.revoked and e.key not in kept})
 
     async def _revoke_besides(self, kept: Collection[bytes]) -> list[str]:
-        if names := self._names_besides(kept):
+        """Revoke the names that have a valid token, wait for the peers, and return those names.
+
+        The caller revokes the expired ones afterwards, so that thousands of them delay no other revocation.
+        """
+        unwanted = self._names_besides(kept)
+        if names := sorted(set(unwanted) - set(self._expired(unwanted))):
             await self._node.tokens.revoke(*names)
         return names
 

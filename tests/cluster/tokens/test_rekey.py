@@ -173,14 +173,14 @@ async def test_the_command_can_be_repeated_after_the_name_is_forgotten(start):
             await Members(a).rekey(RekeyRequest(remove=["typo"]))
 
 
-async def test_all_names_are_revoked_at_once_and_expired_ones_are_only_counted(start, monkeypatch, capsys):
+async def test_valid_tokens_are_revoked_first_and_expired_ones_are_only_counted(start, monkeypatch, capsys):
     expired = [Entry(key_of(str(n)), f"ci-{n}", expires_ms=1) for n in range(1_200)]
     async with start("a") as a:
-        a.cluster.feed(io.ChangeTable("tokens", [HELD, *expired]))
+        a.cluster.feed(io.ChangeTable("tokens", [HELD, LATE, *expired]))
         calls, revoke = [], a.tokens.revoke
         monkeypatch.setattr(a.tokens, "revoke", lambda *names: calls.append(names) or revoke(*names))
         view = await Members(a).rekey(RekeyRequest())
-        assert (len(calls), len(view.revoked)) == (1, 1_201)
+        assert (calls, len(view.revoked)) == ([("held", "late")], 1_202)
         assert all(entry.revoked for entry in a.tokens.entries())
         report_key(a, view)
-        assert "Revoked: held, 1,200 that had expired." in capsys.readouterr().err
+        assert "Revoked: held, late, 1,200 that had expired." in capsys.readouterr().err
