@@ -2,6 +2,7 @@
 
 A scan ends by the rule in `storage/reader.py`, unless a record may have been replaced before it was read. It
 then goes on to the replacement: to the winner of a conflict, or with `only_newest` to the newest record.
+So steady conflicts can prolong a scan.
 """
 
 import sys

@@ -13,7 +13,6 @@ import pytest
 
 from dayfly import Client
 from tests.api.nodes import lone_node
-from tests.dayfly.commands import COMMAND
 from tests.docs.pages import Machine, Page, closed_cluster, following, open_cluster
 from tests.doctor import PATIENT_DOCTOR
 from tests.foreign import need
@@ -239,28 +238,22 @@ def test_troubleshooting(nas):
     assert json.loads(printed.splitlines()[-1])["ok"]
 
 
-def test_http(nas, tmp_path):
-    """Only the example with a token runs on the closed node. The others need no set-up."""
-    text = (ROOT / "docs/reference/http.md").read_text()
+def type_and_compare(path, machine):
+    """Type each command of a page's consoles. Its JSON must have the fields and the words that are shown."""
+    text = (ROOT / path).read_text().replace(":8080", f":{machine.port}")
+    consoles = "".join(re.findall(r"^```console\n(.*?)^```", text, re.MULTILINE | re.DOTALL))
+    steps = re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", consoles, re.MULTILINE)
+    assert len(steps) > 10
+    for command, shown in steps:
+        printed = machine.type(command)
+        stable = r'"(?:status":\d+|(?:code|result|raw|warning)":"[^"]*"|\w+":)'
+        if "/v1/peers" not in command:  # The page shows a cluster, and the test has one node.
+            assert [each for each in re.findall(stable, shown) if each not in printed] == [], command
 
-    def check_fields(request):
-        """Check that the response has the fields that the page shows below the request."""
-        shown = text.partition(f"{request}\n")[2].partition("```")[0]
-        assert set(re.findall(r'"(\w+)":', page.run(request))) == set(re.findall(r'"(\w+)":', shown))
 
-    reader = Machine(tmp_path / "reader")
-    with (
-        running(*COMMAND, "up", "--multicast", "off", *reader.options.split(), port=reader.port),
-        following("docs/reference/http.md", reader, {"curl ": "curl --fail "}) as page,
-    ):
-        assert '"raw":"buy milk' in page.run("notes.txt")
-        assert '"result":"stored"' in nas.type(f"NODE={nas.url}\n{page.take('token add')}")
-        check_fields("}}' $NODE/v1/records")
-        check_fields("@batch.ndjson $NODE/v1/records")
-        assert '"warning":"`ttl` was ignored' in page.run("TTL: 0")
-        for request in ("/v1/records/home/door", '&limit=1"', "/v1/topics"):
-            check_fields(request)
-        assert json.loads(page.run("-X DELETE"))["result"] == "retracted"
+def test_http(open_nas):
+    need("jq")
+    type_and_compare("docs/reference/http.md", open_nas)
 
 
 def test_backplane(nas):
