@@ -9,7 +9,14 @@ from validator import Record
 class Backlog:
     """The records that peers sent before this node was ready.
 
-    They arrive after a feed has opened although most are older, so only their stamps can tell.
+    They arrive after a feed has opened although most are older, so only their stamps can tell. A feed with
+    `since=now` leaves out those from before its start, judged by the slowest clock among the peers. So it can
+    miss a record that was posted just after its start on a node with an even slower clock, if a peer relays
+    that record before this node has linked with its origin.
+
+    That holds on every route, with these exceptions. A Redis subscription begins only when the node is ready.
+    An ntfy client that resumes with a message id can get the last minute again, and with `since=latest` it
+    gets all that the node copies.
     """
 
     def __init__(self, node: Core) -> None:

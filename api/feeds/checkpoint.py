@@ -11,6 +11,9 @@ Invariants:
 So clocks only choose the ranges. Late, expired and retracted records make tags differ, which causes repeats
 and never a gap.
 
+A checkpoint covers all records of the node, also those that its reader may not read. From the repeats, such a
+reader can infer only that something has changed in a range of time.
+
 Version 1 is URL-safe base64 of `_HEAD`, the tags, and a MAC of both and of the reader's scope.
 """
 
