@@ -1,6 +1,7 @@
 """Signed sessions, for the pages' cookie and the legacy video site's `X-Session-Id`.
 
 The node stores none. A session names an entry of the table or a flag, and has whatever rights that has now.
+It is signed with HMAC-SHA256, under a key that is derived from the cluster key or saved by the node.
 """
 
 import re

@@ -427,7 +427,10 @@ class Feed:
 
 
 def may_read(node: Core, record: Record, readable: tuple[str, ...]) -> bool:
-    """Like `is_readable`, but judge a tombstone by the name of the retracted value, if the node knows it."""
+    """Like `is_readable`, but judge a tombstone by the name of the retracted value, if the node knows it.
+
+    Without a note of that name, as with `ed25519` signatures, the reader sees the id of the tombstone.
+    """
     if not is_readable(record, readable):
         return False
     note = node.retracted_series(record.id) if record.is_tombstone else None

@@ -1,4 +1,9 @@
-"""Turn the answers to a poll into what the user is told. Silence never counts as a yes."""
+"""Turn the answers to a poll into what the user is told. Silence never counts as a yes.
+
+Above `--mesh-max`, a node does not know all others. Among those that have not confirmed, it names every
+member that is off. Of the other nodes, it names up to 256 that it has seen stop or vanish in the last day,
+and none that went off before its own start.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

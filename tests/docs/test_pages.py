@@ -312,3 +312,7 @@ def test_integrations(tmp_path):
         with following("docs/reference/integrations.md", nas, {}) as page:
             page.run("hook.secret")
             assert (nas.home / "hook.secret").read_text().startswith("whsec_")
+
+
+def test_access(nas):
+    type_and_compare("docs/reference/access.md", nas)
