@@ -18,8 +18,11 @@ AUTO_CONNECTIONS_MAX, AUTO_REQUESTS_MAX = 14_000, 512
 
 RELOADED_SECRETS = ("auth_password", "write_token", "read_token", "ntfy_upstream_token")
 
+# This lets `Config` inherit the fields. Its methods are generated only once, below.
+dataclass(frozen=True, kw_only=True, init=False, repr=False, eq=False)(Settings)
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+
+@dataclass(frozen=True, slots=True, kw_only=True, repr=False)  # A `repr` would show secrets.
 class Config(Settings):
     """The settings of a node, and what follows from them.
 

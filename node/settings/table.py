@@ -1,13 +1,10 @@
 """All settings. A field of `Settings` defines a flag, an environment variable and a key of `dayfly.toml`."""
 
-# ruff: noqa: RUF009 (`_one` and `_many` return a `dataclasses.field`, and no default value)
-
 import re
 from collections.abc import Callable
-from dataclasses import dataclass, field, fields
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast, dataclass_transform
 
 from node.inputs.duration import duration_s
 from node.settings import values
@@ -84,7 +81,7 @@ def _one(
 ) -> _Value:
     """Declare a setting with one value. The return type lets mypy compare the parser with the field."""
     setting = Setting(name, default, parse, metavar, help, alias=alias, secret=secret, flag=flag)
-    return cast("_Value", field(repr=not secret, metadata={"setting": setting}))
+    return cast("_Value", setting)
 
 
 def _many(
@@ -95,16 +92,25 @@ def _many(
     help: str,
 ) -> _Values:
     """Declare a repeatable setting. By default it has no values."""
-    return cast("_Values", field(metadata={"setting": Setting(name, "", parse, metavar, help, collect)}))
+    return cast("_Values", Setting(name, "", parse, metavar, help, collect))
+
+
+@dataclass_transform(kw_only_default=True, frozen_default=True)
+def _later_dataclass(cls: type[_Value]) -> type[_Value]:
+    """Tell mypy that a class is a dataclass. `config.py` makes it one.
+
+    `dayfly health` loads this module every few seconds, so the module must not import `dataclasses`.
+    """
+    return cls
 
 
 # Formatted by hand: two lines for each setting are easier to read than seven.
 # fmt: off
-@dataclass(frozen=True, slots=True, kw_only=True, init=False, repr=False, eq=False)
+@_later_dataclass
 class Settings:
-    """The parsed value of each setting, in the order of `--help`. Only its subclass `Config` has instances.
+    """The settings, in the order of `--help`.
 
-    Commands that start no node import this class too, so it leaves generating the methods to `Config`.
+    On this class, each attribute is a `Setting`. On an instance of the subclass `Config`, it is the value.
     """
 
     http: tuple[str, int] = _one("http", "127.0.0.1:8080", values.http_address, "HOST:PORT",
@@ -244,5 +250,5 @@ class Settings:
 # fmt: on
 
 
-SETTINGS_BY_FIELD: dict[str, Setting] = {each.name: each.metadata["setting"] for each in fields(Settings)}
+SETTINGS_BY_FIELD = {field: each for field, each in vars(Settings).items() if isinstance(each, Setting)}
 SETTINGS = tuple(SETTINGS_BY_FIELD.values())
