@@ -21,6 +21,7 @@ from node.apps.alerts.members.health import (
     warning_finding,
 )
 from node.apps.alerts.plans.plan import TEXT_BYTES_MAX
+from node.inputs.times import utc_time
 from node.replication.capacity import FULL_FIX, NEARLY_FULL, REDIS_FULL_FIX, is_store_full, share_used
 from node.replication.unsent_posts import describe_loss
 from storage import Store, StoreReader, StoreUnreadable, has_room_for_alarm, journal_of
@@ -35,6 +36,9 @@ CALM_S: Final = 1_800.0
 # A store that has been nearly full for `NEARLY_FULL_S` is a warning, until it is below `ROOMY_SHARE`.
 NEARLY_FULL_S: Final = 600.0
 ROOMY_SHARE: Final = 0.85
+# The growth of `NEARLY_FULL_S` says nothing about a time further ahead than this.
+_FORECAST_S_MAX: Final = 86_400.0
+_IF_IT_GROWS: Final = "if its store grows further"
 
 # What fills a store is estimated from at most so many records, and named if it has at least this share.
 _SAMPLE_RECORDS: Final = 1_000
@@ -103,6 +107,8 @@ class StoreCheck:
         self._text = ""  # empty while there is no trouble
         self._nearly_full_s = inf  # since when the store has been nearly full
         self._warning = ""  # empty while there is no warning
+        self._measured = (inf, 0.0)  # when the growth was last measured, and the share that was used then
+        self._when = _IF_IT_GROWS
 
     def __call__(self) -> Iterator[HealthFinding]:
         held, now = self._store.statistics(), self._clock()
@@ -116,15 +122,28 @@ class StoreCheck:
         if self._text:
             text = f"{self._text}; {REDIS_FULL_FIX}" if self._lacks_redis_ttl else self._text
             yield HealthFinding(STORE, text, is_full and not self._has_room_for_alarms(), "full")
+        self._nearly_full_s = min(self._nearly_full_s, now.s) if used >= NEARLY_FULL else inf
+        self._forecast(used, now)
         if self._warns(used, now):
             self._warning = self._warning or _describe(self._store, now)
-            nearly = f"will refuse posts if its store grows further: it is nearly full {self._warning}"
+            nearly = f"will refuse posts {self._when}: it is nearly full {self._warning}"
             yield warning_finding(STORE, f"{nearly}; {REDIS_FULL_FIX if self._lacks_redis_ttl else FULL_FIX}")
         else:
             self._warning = ""
 
+    def _forecast(self, used: float, now: Now) -> None:
+        """Say when a nearly full store will be full, anew each `NEARLY_FULL_S`: each text is replicated."""
+        measured_s, before = self._measured
+        if self._nearly_full_s >= now.s:
+            self._measured, self._when = (now.s, used), _IF_IT_GROWS
+        elif now.s >= measured_s + NEARLY_FULL_S:
+            self._measured, self._when = (now.s, used), _IF_IT_GROWS
+            left_s = (1 - used) / (used - before) * (now.s - measured_s) if used > before else inf
+            if left_s < _FORECAST_S_MAX:
+                full = utc_time(now.wall_ms + round(left_s * 1000))
+                self._when = f"at about {full:%Y-%m-%d %H:%M} UTC if its store keeps growing"
+
     def _warns(self, used: float, now: Now) -> bool:
-        self._nearly_full_s = min(self._nearly_full_s, now.s) if used >= NEARLY_FULL else inf
         if self._health.held(WARNING + STORE):
             return used >= ROOMY_SHARE
         # After "is full", a warning would be no news.

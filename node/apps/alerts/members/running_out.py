@@ -127,21 +127,25 @@ class TokenCheck:
     def _resume(self) -> None:
         self._has_resumed = True
         if self._health.holds_any(TOKEN):
-            tokens = (_UsedToken(entry, _kind_of(entry), 0) for entry in self._tokens.entries())
-            self._used |= {each.entry.key: each for each in tokens if self._is_named(each.kind)}
+            for entry in self._tokens.entries():
+                if entry.expires_ms is not None and self._is_named(kind := _kind_of(entry)):
+                    self._used[entry.key] = _UsedToken(entry, kind, entry.expires_ms - TOKEN_WARNING_MS_MAX)
 
     def _due(self, wall_ms: int) -> list[_UsedToken]:
         """Return the tokens to warn of. Those that are named stay first, or they would get an all-clear."""
-        self._used = {key: each for key, each in self._used.items() if self._matters(each.entry, wall_ms)}
-        due = [each for each in self._used.values() if wall_ms >= each.warn_ms]
+        # Time alone drops no token, because a clock that is ahead may be set back.
+        self._used = {key: each for key, each in self._used.items() if self._is_current(each.entry)}
+        due = [
+            each
+            for each in self._used.values()
+            if each.warn_ms <= wall_ms < (each.entry.expires_ms or 0) + TOKEN_EXPIRED_MS
+        ]
         return sorted(due, key=lambda each: (not self._is_named(each.kind), each.entry.expires_ms, each.kind))
 
-    def _matters(self, used: Entry, wall_ms: int) -> bool:
-        """Return False once the token is revoked or long expired, or its line is gone or has another end."""
+    def _is_current(self, used: Entry) -> bool:
+        """Return False once the token is revoked, or its line is gone or has another end."""
         entry = self._tokens.get(used.key)
-        if entry is None or entry.revoked or entry.expires_ms is None or entry.expires_ms != used.expires_ms:
-            return False
-        return wall_ms < entry.expires_ms + TOKEN_EXPIRED_MS
+        return entry is not None and not entry.revoked and entry.expires_ms == used.expires_ms
 
     def _is_named(self, kind: str) -> bool:
         return bool(self._health.held(kind) or self._health.held(WARNING + kind))

@@ -109,6 +109,13 @@ def test_a_token_that_is_first_seen_after_its_end_rings_once_until_it_is_revoked
     assert world.on(92, node) == []
 
 
+def test_the_warning_of_a_token_is_right_again_once_a_wrong_clock_is_set(world):
+    node, token = world.start(), world.token("weekly", 90)
+    assert world.on(85, node, token) == ["token?"]
+    assert [world.on(day, node) for day in (3650, 85)] == [[], ["token?"]]
+    assert world.on(10, world.start()) == []  # It turns out that day 85 was wrong too.
+
+
 def test_an_open_feed_keeps_its_token_in_use(world):
     node, token = world.start(), world.token("phone", 90)
     named = NamedTokens(world.tokens, world.wall_ms, node.tokens.note_use)
@@ -188,14 +195,22 @@ def test_a_store_warns_after_ten_minutes_above_90_percent_and_until_it_is_below_
     assert at(81, 95) == ["store?"]
     assert "(--records-max 100)" in node.own[0].text
     assert "--redis-ttl 5m" in trouble_warning("pi", node.own[0]).fix
+    assert node.own[0].text.startswith("will refuse posts if its store grows further: ")
+    assert at(91, 96) == at(92, 97) == ["store?"]  # 1 % in ten minutes leaves 40 minutes.
+    assert node.own[0].text.startswith("will refuse posts at about 2027-01-15 10:11 UTC if its store keeps")
+    assert at(101, 96) == ["store?"]
+    assert "UTC" not in node.own[0].text
     node = start()
-    assert [at(82, 86), at(83, 100), at(84, 85), at(85, 84)] == [
+    assert [at(102, 86), at(103, 100), at(104, 85), at(105, 84)] == [
         ["store?"],
         ["store", "store?"],
         ["store?"],
         [],
     ]
-    assert at(90, 100) == at(110, 100) == ["store"]
+    assert at(110, 100) == at(130, 100) == ["store"]
+    assert at(131, 50) == at(132, 90) == []
+    assert at(142, 95) == ["store?"]
+    assert "at about 2027-01-15 10:32 UTC" in node.own[0].text  # The first text is the one that is sent.
 
 
 def test_refused_files_are_one_trouble_that_outlasts_a_restart_with_the_same_limit(world, tmp_path):
