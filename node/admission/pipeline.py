@@ -413,7 +413,7 @@ class Admission:
                 if ttl_s * 1000 > self._ttl_ms:
                     raise ValueError(
                         f"{ttl!r} is longer than the cluster's {self._ttl_ms / 1000:g}s; "
-                        "to keep records longer, raise --ttl on all nodes, up to 7d"
+                        "set that with --ttl on all nodes, to at most 7d"
                     )
                 if not ttl_s.is_integer() or ttl_s < TTL_S_MIN:
                     raise ValueError(f"{ttl!r} must be whole seconds, and at least {TTL_S_MIN}s")
