@@ -25,7 +25,8 @@ clocks are set. So a step of the clock counts as a correction if all of these ho
 
 - It ends the latest post of this run in the first half of that post's life. A suspend is no step.
 - The node has not reached some member since its start.
-- The node started less than an hour ago, or a peer that had not accepted its clock before has refused it.
+- The node started less than an hour ago, or a peer has refused its clock without having accepted it since
+  the clock's previous jump.
 
 Any other step is taken for a virtual machine that resumes, so agreed posts that it ends are lost in silence.
 A loss also reaches no destination if no linked node can send for about a minute before the loss ends.
