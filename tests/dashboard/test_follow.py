@@ -175,7 +175,7 @@ IN_NODE_JS = """import(process.argv[1]).then(async ({ follow }) => {
 def test_node_js_leaves_a_full_node_for_one_of_an_earlier_release(tmp_path):
     with cluster() as c:
         full = c.add("--records-max", "3", multicast=False)
-        c.code = unpack(tmp_path, "59659068")
+        c.code = unpack(tmp_path, "0.5.0.dev0")
         old = c.add(multicast=False)
         full.wait_ready().post_batch(["x"] * 3, "a/")
         old.wait_ready().post_batch(["x"] * 5, "a/")

@@ -10,7 +10,7 @@ from tests.system.durable import durable_node, log_lines, running
 @pytest.mark.heavy
 def test_forward_back_and_forward_again_loses_nothing(tmp_path):
     """Each node is killed, so the next one also has to read its write-ahead log."""
-    old = unpack(tmp_path / "old", "59659068")
+    old = unpack(tmp_path / "old", "0.5.0.dev0")
     listed = []
     for turn, code in enumerate((old, ROOT, old, ROOT)):
         node = durable_node(tmp_path / "data", *(("--record-memory", "2KiB") if code == ROOT else ()))

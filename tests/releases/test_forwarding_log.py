@@ -26,7 +26,7 @@ def test_the_earlier_release_reads_a_ticket_and_a_receipt_with_later_fields(tmp_
     done = subprocess.run(
         [sys.executable, "-c", READ],
         input=msgspec.json.encode([ticket, receipt]),
-        cwd=unpack(tmp_path, "37ad6a8f"),
+        cwd=unpack(tmp_path, "0.4.0.dev0"),
         capture_output=True,
         check=True,
     )

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.heavy
 def test_an_older_node_counts_reports_without_a_record_and_sees_no_failing_disk(tmp_path):
     replace_file(tmp_path / "key", ClusterKey(b"k" * 32).line.encode())
     with cluster("--key-file", str(tmp_path / "key")) as nodes:
-        nodes.code = unpack(tmp_path / "code", "59659068")
+        nodes.code = unpack(tmp_path / "code", "0.5.0.dev0")
         old = nodes.add("--name", "nas", "--data-dir", str(tmp_path / "nas"))
         nodes.code = ROOT
         new = nodes.add("--name", "pi", "--data-dir", str(tmp_path / "pi"), "--records-max", "50")

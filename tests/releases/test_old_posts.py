@@ -46,7 +46,7 @@ BESIDE = [
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
     with cluster() as c:
-        c.code = unpack(tmp_path_factory.mktemp("code"), "1ab1b01")
+        c.code = unpack(tmp_path_factory.mktemp("code"), "0.2.0.dev0")
         # That release needs a constant of Linux that conda-forge's Python lacks.
         (c.code / "sitecustomize.py").write_text("import socket; socket.TCP_NOTSENT_LOWAT = 25\n")
         yield c.add(multicast=False).wait_ready()

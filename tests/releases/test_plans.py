@@ -10,7 +10,7 @@ from tests.releases.wheels import unpack
 
 @pytest.mark.heavy
 def test_an_older_node_shows_no_plan_and_shows_the_message(tmp_path):
-    unpack(tmp_path, "1ab1b01")
+    unpack(tmp_path, "0.2.0.dev0")
     with cluster() as c:
         new = c.add()
         c.code = tmp_path

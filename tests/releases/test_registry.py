@@ -30,7 +30,7 @@ def members(node):
     return {peer["name"]: peer["member"] for peer in node.get("/v1/peers")["peers"] if peer["member"]}
 
 
-@pytest.mark.parametrize("release", ["1ab1b01", "0.2.0"])
+@pytest.mark.parametrize("release", ["0.2.0.dev0", "0.2.0"])
 def test_an_older_node_links_with_members_and_is_none(release, keyed, tmp_path):
     first = add(keyed, "first", tmp_path).wait_ready()
     keyed.code = unpack(tmp_path / "code", release)

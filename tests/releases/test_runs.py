@@ -23,7 +23,7 @@ pytestmark = pytest.mark.heavy
 def test_it_erases_nothing_and_does_not_ring_falsely(tmp_path):
     with cluster() as c:
         new = c.add("--name", "new")
-        c.code = unpack(tmp_path, "37ad6a8f")
+        c.code = unpack(tmp_path, "0.4.0.dev0")
         old = c.add("--name", "old")
         c.wait_linked()
         at_new, at_old = Client(new.url), Client(old.url)
@@ -74,7 +74,7 @@ def saved_report(data_dir):
 def test_a_node_without_senders_neither_loses_nor_doubles_runs(tmp_path):
     with cluster() as c:
         new = c.add("--name", "new", "--data-dir", str(tmp_path / "new"))
-        c.code = unpack(tmp_path / "code", "59659068")
+        c.code = unpack(tmp_path / "code", "0.5.0.dev0")
         old = c.add("--name", "old", "--data-dir", str(tmp_path / "old"))
         c.wait_linked()
         clients = Client(new.url), Client(old.url)

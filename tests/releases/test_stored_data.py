@@ -96,7 +96,7 @@ def check_files(node, noted):
 
 @pytest.mark.parametrize(
     "release",
-    sorted({"39f914c", "1ab1b01", *(p.name.removesuffix(".tar.gz") for p in DATA.glob("*.tar.gz"))}),
+    sorted({"0.1.0.dev0", "0.2.0.dev0", *(p.name.removesuffix(".tar.gz") for p in DATA.glob("*.tar.gz"))}),
 )
 @pytest.mark.heavy
 def test_the_data_of_a_release_opens_whole(release, tmp_path):
@@ -122,7 +122,7 @@ def test_the_data_of_a_release_opens_whole(release, tmp_path):
             assert {name: view[name] for name in noted["folder"]} == noted["folder"]
 
 
-@pytest.mark.parametrize("release", sorted({"3d291161", *(p.stem for p in HOMES.glob("*.json"))}))
+@pytest.mark.parametrize("release", sorted({"0.3.0.dev0", *(p.stem for p in HOMES.glob("*.json"))}))
 @pytest.mark.heavy
 def test_the_home_of_a_release_opens_whole(release, tmp_path):
     noted = json.loads((HOMES / f"{release}.json").read_text())

@@ -10,7 +10,7 @@ from tests.processes import cluster
 from tests.releases.wheels import unpack
 
 
-@pytest.fixture(params=["1ab1b01", "0.1.0"])
+@pytest.fixture(params=["0.2.0.dev0", "0.1.0"])
 def old_code(request, tmp_path):
     """Unpack outside trio, whose exception group would turn a skip into a failure."""
     return unpack(tmp_path, request.param)

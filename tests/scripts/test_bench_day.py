@@ -12,7 +12,7 @@ from tests.foreign import need
 from tests.releases.wheels import require_history
 from tests.scripts.benchmarks import bench, medians, summary
 
-RELEASE = "59659068"
+RELEASE = "0.5.0.dev0"
 
 
 @pytest.mark.parametrize("shape", SHAPES.values(), ids=SHAPES)

@@ -11,18 +11,18 @@ pytestmark = pytest.mark.heavy
 
 def test_streams_are_compared_with_a_release_and_other_servers():
     need("ntfy", "nats-server")
-    require_history("59659068")
+    require_history("0.5.0.dev0")
     cases = medians(
-        bench("streams", "--streams=5", "--records=1", "--release=59659068", "--others", "--json")
+        bench("streams", "--streams=5", "--records=1", "--release=0.5.0.dev0", "--others", "--json")
     )
-    assert list(cases) == ["59659068", "dayfly", "ntfy", "NATS", "bare loop"]
+    assert list(cases) == ["0.5.0.dev0", "dayfly", "ntfy", "NATS", "bare loop"]
     assert all(figures["cpu_ms_ratio"] > 0 for figures in cases.values())
 
 
 def test_an_unknown_release_is_refused_with_the_known_ones():
     ended = bench("streams", "--release=0.0.1")
     assert ended.returncode == 2
-    assert "59659068" in ended.stderr
+    assert "0.5.0.dev0" in ended.stderr
 
 
 def test_resume_counts_the_repeats_after_a_failover_and_a_restart():

@@ -18,7 +18,7 @@ from tests.releases.wheels import unpack
 @pytest.fixture
 def old(tmp_path):
     """Provide the names of the table's module as it was released."""
-    source = (unpack(tmp_path, "37ad6a8f") / "dayfly/cluster/registry/table.py").read_text()
+    source = (unpack(tmp_path, "0.4.0.dev0") / "dayfly/cluster/registry/table.py").read_text()
     names = {}
     exec(source.replace("from dayfly.", "from "), names)  # noqa: S102
     return names

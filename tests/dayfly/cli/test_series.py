@@ -371,7 +371,7 @@ def test_after_an_alarm_only_a_success_says_back(client):
 
 @heavy
 def test_an_earlier_release_gives_records_and_takes_no_delay(tmp_path):
-    unpack(tmp_path, "1ab1b01")
+    unpack(tmp_path, "0.2.0.dev0")
     with cluster() as old:
         old.code = tmp_path
         (node,) = old.start(1)

@@ -123,7 +123,7 @@ def test_a_token_revoked_on_one_node_ends_on_the_other(tmp_path, key, run):
 
 @pytest.mark.heavy
 def test_add_names_old_and_open_nodes_and_the_missing_disk(tmp_path, key, run):
-    unpack(tmp_path / "old", "1ab1b01")
+    unpack(tmp_path / "old", "0.2.0.dev0")
     with cluster("--key-file", key) as c:
         c.add("--name", "ash")
         c.code = tmp_path / "old"

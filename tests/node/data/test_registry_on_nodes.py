@@ -253,7 +253,7 @@ def test_a_node_with_a_full_disk_repeats_no_alarm_after_a_restart(nodes, receive
 
 
 def test_a_data_directory_goes_forward_back_and_forward_again(nodes, tmp_path):
-    nodes.code = old = unpack(tmp_path / "code", "37ad6a8f")
+    nodes.code = old = unpack(tmp_path / "code", "0.4.0.dev0")
     node = add(nodes, "pi", tmp_path).wait_ready()
     define(node, "jobs/0")
     define(node, "gone/0")
