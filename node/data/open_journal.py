@@ -44,7 +44,7 @@ async def open_journal(
 ) -> JournalStore:
     """Load the journal into a new store, in about ten seconds per million records.
 
-    `on_progress` is called in another thread after each batch of records, and must not raise.
+    `on_progress` is called in another thread whenever the load has advanced, and must not raise.
 
     Raises:
         StoreUnusable: the directory is locked or unusable.

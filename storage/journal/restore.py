@@ -30,6 +30,7 @@ from storage.journal.file import (
 from storage.journal.loss import Loss
 from storage.journal.named_files import NamedFiles
 from storage.journal.places import ArrivalOrder
+from storage.journal.working import reporting_work
 from storage.memory.store import MemoryStore
 from storage.sums import TIME_BYTES
 from validator import Record, key_bound
@@ -47,7 +48,8 @@ READ_ROWS = 2_000
 # to the damage are lost.
 RESCUE_SLICES = 1_000
 
-# Gets (rows done, total rows or 0 if unknown). A count repeats while rows are read but must wait.
+# Gets (rows done, total rows or 0 if unknown). A count repeats while rows are read but must wait. During a
+# long statement of SQLite, another thread calls it with (0, 0).
 OnProgress = Callable[[int, int], None]
 
 
@@ -87,6 +89,7 @@ class Restorer:
         self._ttl_ms = ttl_ms
         self._wall_ms = wall_ms
         self._progress = progress
+        self._on_work = lambda: progress(0, 0)
         self._start_over = start_over
         self._living_from = key_bound(wall_ms - ttl_ms + 1)
 
@@ -96,8 +99,9 @@ class Restorer:
         try:
             self._finish_repair()
             try:
-                file.check()
-                self._read_expired(file)
+                with reporting_work(self._on_work):
+                    file.check()
+                    self._read_expired(file)
                 self._read(file)
             except sqlite3.DatabaseError as exc:
                 if not is_damage(exc):
@@ -132,8 +136,9 @@ class Restorer:
 
     def _read(self, file: JournalFile) -> None:
         """Restore the records of the journal. Raises sqlite3.DatabaseError if it is damaged."""
-        self.report.expired, total = file.count(self._living_from)
-        file.check_order(self.report.expired + 1)
+        with reporting_work(self._on_work):
+            self.report.expired, total = file.count(self._living_from)
+            file.check_order(self.report.expired + 1)
         self._progress(0, total)
         found = 0
         offered = 0
@@ -155,8 +160,9 @@ class Restorer:
         if found != total:  # A damaged key can make the range begin late or end early.
             raise JournalDamaged(f"the saved records are damaged: {found} were found instead of {total}")
         offer(order.rest())
-        self._name_files(file)
-        file.continue_order(key_bound(self._latest_ms + 1))
+        with reporting_work(self._on_work):
+            self._name_files(file)
+            file.continue_order(key_bound(self._latest_ms + 1))
         self._note_bad_rows(file)
 
     def _live_records(self, file: JournalFile) -> Generator[Record]:

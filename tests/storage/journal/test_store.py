@@ -6,12 +6,15 @@ tests/contracts has the tests that every store must pass.
 
 import sqlite3
 import threading
+import time
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from storage import IdTaken, Inserted, MemoryStore, StoreLimits, open_store
+from storage.journal import working
 from storage.journal.file import TRANSACTION_RECORDS_MAX, JournalFile
 from tests.storage.journals import (
     T0,
@@ -157,6 +160,36 @@ def test_the_start_reports_its_progress(tmp_path: Path) -> None:
     with closing(open_store(TTL_MS, None, tmp_path, T0, lambda done, total: told.append((done, total)))):
         assert told[0] == (0, 100)
         assert told[-1] == (100, 100)
+
+
+@pytest.mark.parametrize("step", ["check", "count", "continue_order"])
+def test_the_start_reports_progress_during_a_long_statement(tmp_path, monkeypatch, step):
+    monkeypatch.setattr(working, "LOOK_EVERY_S", 0.01)
+    told = threading.Event()
+    original = getattr(JournalFile, step)
+
+    def slowly(file, *arguments):
+        told.clear()
+        end_s = time.monotonic() + 20
+        while not told.is_set():
+            assert time.monotonic() < end_s, "no progress is reported"
+            file._connection.execute("PRAGMA quick_check").fetchall()
+        return original(file, *arguments)
+
+    monkeypatch.setattr(JournalFile, step, slowly)
+    open_store(TTL_MS, None, tmp_path, T0, lambda done, total: told.set()).close()
+
+
+def test_a_statement_that_hangs_reports_no_progress(monkeypatch):
+    monkeypatch.setattr(working, "LOOK_EVERY_S", 0.001)
+    looks = threading.Semaphore(0)
+    # The clocks stand still, because threads of other tests may use the processor.
+    clocks = SimpleNamespace(process_time=lambda: 7.0, thread_time=lambda: looks.release() or 1.0)
+    monkeypatch.setattr(working, "time", clocks)
+    told = []
+    with working.reporting_work(lambda: told.append("work")):
+        assert all(looks.acquire(timeout=20) for _ in range(3))
+    assert not told
 
 
 @pytest.mark.parametrize("ttl_ms", [0, -5])
