@@ -48,7 +48,7 @@ class ServedCertificate:
             return "the certificate is unchanged"
         context = server_context(self._certificate, self._key)
         shown = _shown_by(context)
-        self._refuse_expired(shown)
+        self._check_dates(shown)
         self._digests, self._context, self._node.certificate = digests, context, shown
         _log.info("certificate reloaded", sha256=fingerprint_of(shown))
         return f"certificate reloaded, with the SHA-256 fingerprint {fingerprint_of(shown)}"
@@ -65,12 +65,19 @@ class ServedCertificate:
                 digests[path] = b""
         return digests
 
-    def _refuse_expired(self, der: bytes) -> None:
+    def _check_dates(self, der: bytes) -> None:
         from cryptography import x509  # most nodes do not need it
 
-        end = x509.load_der_x509_certificate(der).not_valid_after_utc
-        if end.timestamp() * 1000 < self._node.wall_ms():
+        found = x509.load_der_x509_certificate(der)
+        start, end = found.not_valid_before_utc, found.not_valid_after_utc
+        now_s = self._node.wall_ms() / 1000
+        if now_s > end.timestamp():
             raise ValueError(f"the certificate in {self._certificate} expired on {end:%Y-%m-%d}; renew it")
+        if now_s < start.timestamp():
+            raise ValueError(
+                f"the certificate in {self._certificate} is not valid before {start:%Y-%m-%d %H:%M:%S} UTC; "
+                "reload then, or check this machine's clock"
+            )
 
 
 def _shown_by(context: ssl.SSLContext) -> bytes:

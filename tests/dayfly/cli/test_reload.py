@@ -168,6 +168,8 @@ def test_reload_serves_a_new_certificate_and_keeps_the_old_one_if_the_new_one_is
         assert_refused("does not belong")
         certificate.write_bytes(self_signed(private_key, [], wall_ms=10**12))
         assert_refused("expired on 2003-")
+        certificate.write_bytes(self_signed(private_key, [], wall_ms=4 * 10**12))
+        assert_refused("is not valid before 2096-")
 
         make_certificate(tmp_path, hosts=("a.test",))
         done, new = reload(), certificate.read_text()
