@@ -14,6 +14,10 @@ from node.core import Core, Sieve, StoreUnreadable
 # One step looks at so many sequence numbers in the store's indexes, which takes 1 to 4 ms.
 WINDOW_SEQS = 16_384
 
+# A window of current values is at most so many times as long as the last piece. Among many other records, a
+# piece gets through only the beginning of a long window, and the search of the rest would be in vain.
+WINDOW_GROWTH = 4
+
 # Each step looks up the current values, at about 5 µs for each name.
 NAMES_MAX = 2_000
 
@@ -69,13 +73,16 @@ class CurrentValues(Shortcut):
         self._node = node
         self._prefixes = prefixes
         self._outdated = 0.0  # since the last look-up
+        self._passed = 0  # by the last piece
         self._skipped_share = 0.0  # of the window of the current piece
 
     def shortlist(self, rest: range) -> Shortlist | None:
-        node, window = self._node, rest[:WINDOW_SEQS]
-        current = node.current_values(min(int(self._outdated), NAMES_MAX)) if self._outdated else None
+        node, names_max = self._node, min(int(self._outdated), NAMES_MAX)
+        current = node.current_values(names_max) if names_max else None
         if current is None:
             return None
+        # After short pieces, the window must still be long enough to pay for the look-up of the names.
+        window = rest[: min(WINDOW_GROWTH * max(self._passed, names_max), WINDOW_SEQS)]
         outdated = node.reader.value_seqs(_ascending(window))
         outdated.difference_update(node.reader.seqs_of([record.key for record in current]))
         all_seqs = node.reader.seqs(_ascending(window), self._prefixes)
@@ -85,7 +92,7 @@ class CurrentValues(Shortcut):
 
     def note(self, progress: Progress) -> None:
         self._outdated += progress.outdated + self._skipped_share * progress.passed
-        self._skipped_share = 0
+        self._passed, self._skipped_share = progress.passed, 0
 
 
 class RarePhrase(Shortcut):

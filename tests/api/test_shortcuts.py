@@ -192,6 +192,19 @@ async def test_current_values_read_few_older_ones(tmp_path, query):
         assert reads.count < 140
 
 
+async def test_current_values_among_many_other_records_search_the_indexes_only_a_few_times(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr("api.routes.selection.PIECE_RECORDS", 20)
+    write_day(tmp_path, lambda n: log_line(n) if n % 2 else value(n))
+    async with started(tmp_path) as it:
+        seqs, windows = it.node.reader.seqs, []
+        it.node.reader.seqs = lambda window, prefixes: windows.append(window) or seqs(window, prefixes)
+        ids, _ = await all_pages(it, ADMIN, {"newest": 1, "limit": 1000})
+        assert len(ids) == 1504
+        assert 0 < sum(map(len, windows)) < 5 * 3000
+
+
 async def test_a_plot_needs_no_disk_and_lacks_a_value_that_was_retracted_unread(tmp_path):
     write_day(tmp_path, value)
     async with started(tmp_path) as it:
