@@ -1,4 +1,4 @@
-"""Alerts in the browser when a node was cut off, or the login ends."""
+"""Alerts in the browser when a node was cut off, a clock is corrected, or the login ends."""
 
 import json
 import signal
@@ -135,6 +135,16 @@ def test_a_forgotten_alert_stays_quiet_when_a_restarted_node_gets_it_back_late(p
         nodes.wait_equal(3)
         alert(own, "last")
         assert tab.wait_shown("last") == ["forgotten", "remembered", "alone", "last"]
+        assert tab.troubles == []
+
+
+def test_alerts_go_on_after_the_clock_of_the_browser_is_set_back(page):
+    with single() as node:
+        tab = AlertedTab(page, node.url)
+        tab.open().switch_on()
+        page.evaluate("() => { const { now } = Date; Date.now = () => now() - 3_600_000; }")
+        alert(node, "after the correction")
+        assert tab.wait_shown("after the correction") == ["after the correction"]
         assert tab.troubles == []
 
 

@@ -17,6 +17,7 @@ const TIMEOUT_MS = 30_000;
 
 export class Arrivals {
   openedAt = Date.now();
+  monotonicOpenedAt = performance.now();
   newestStamp = 0;
   /** The `newestStamp` at the feed's last gap. Records up to this time may come a second time. */
   stampAtGap = 0;
@@ -86,7 +87,10 @@ export class Arrivals {
 
   /** Return when the page opened, by the node's clock. */
   #start() {
-    return this.openedAt + this.node.offsetMs;
+    // The browser's clock may have been set back since. The monotonic clock shows that, but it may stand
+    // still while the computer sleeps, so the earlier time counts.
+    const openedAtLatest = Date.now() - (performance.now() - this.monotonicOpenedAt);
+    return Math.min(this.openedAt, openedAtLatest) + this.node.offsetMs;
   }
 
   #seenLike(record) {
