@@ -65,7 +65,8 @@ LATEST_RECORDS: Final = 64
 
 FEED_KINDS: Final = ("sse", "ndjson", "poll", "ws", "raw", "publish", "ntfy", "redis")
 
-# Topics, prefixes, names, channels and patterns of all readers. Each takes up to 1 KB.
+# Topics, prefixes, names, channels and patterns of all readers. A Redis channel with the longest name takes
+# 1.2 KB, or 3 KB if an emoji makes Python store four bytes for each character (measured).
 PREFIXES_MAX: Final = 200_000
 
 SOURCE_NAMES_MAX: Final = 1000
