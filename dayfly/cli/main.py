@@ -107,7 +107,7 @@ def _ending_on_client_errors() -> Generator[None]:
         if isinstance(error, NodeRefused):
             end(_with_sudo_hint(error) if error.status == 401 else str(error), EXIT_REFUSED)
         if isinstance(error, NodeUnreachable):
-            from dayfly.cli.service.node_service import without_second_start
+            from dayfly.cli.service.starting import without_second_start
 
             end(without_second_start(_with_sudo_hint(error)), EXIT_UNREACHABLE)
         raise

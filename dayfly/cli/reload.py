@@ -5,7 +5,7 @@ from urllib.parse import urlsplit
 import click
 
 from dayfly.running.local import LocalNode, is_elsewhere, reload_node, running_nodes
-from node.client.request import BadOption, node_url
+from node.client.request import START_ADVICE, BadOption, node_url
 from node.http_client.errors import NodeUnreachable
 from node.inputs.names import plain
 
@@ -54,9 +54,7 @@ def choose(wanted: str, others: str = OTHER_USERS) -> LocalNode:
     """Return the one node of this user that `--node` means. Raises BadOption or NodeUnreachable."""
     nodes = running_nodes()
     if not nodes:
-        raise NodeUnreachable(
-            f"no node of this user is running; start one with: dayfly up\n{_DEMO}\n{others}"
-        )
+        raise NodeUnreachable(f"no node of this user is running{START_ADVICE}\n{_DEMO}\n{others}")
     matching = [node for node in nodes if not wanted or _matches(node, wanted)]
     if not matching:
         raise NodeUnreachable(f"{wanted!r} is none of this user's nodes:\n{_lines(nodes)}\n{others}")

@@ -26,7 +26,7 @@ from node.settings.values import secret_text
 PORT_DEFAULT = 8080
 NODE_DEFAULT = f"http://127.0.0.1:{PORT_DEFAULT}"
 
-# Ends the error for a node that does not answer. `dayfly doctor` cuts it off, and gives its own advice.
+# Follows the cause if no node answers. `doctor` and a starting service cut it off, and give their own advice.
 START_ADVICE = "; start one with: dayfly up"
 
 # The limit for each read from the socket. A node can take 60 s to answer a post with `wait`.

@@ -10,7 +10,7 @@ import click
 from cluster.keys.invitation import INVITATION_S_MAX
 from dayfly.cli.peer_words import old_disk_warning
 from dayfly.cli.reload import OTHER_USERS, choose
-from node.client.request import BadOption
+from node.client.request import START_ADVICE, BadOption
 from node.http_client.errors import NodeUnreachable
 from node.inputs.duration import duration_s
 from node.inputs.names import plain
@@ -125,9 +125,9 @@ def own_node(wanted: str) -> "LocalNode":
 
     if not running_nodes():
         raise NodeUnreachable(
-            "this needs a running node, and this user has none on this machine\n"
-            "Start it with `dayfly up` (for a new cluster, after `dayfly init`), then repeat\n"
-            f"the command in another terminal.\n{OTHER_USERS}"
+            f"this user has no running node on this machine{START_ADVICE}\n"
+            "For a new cluster, run `dayfly init` first. Then repeat the command in another\n"
+            f"terminal.\n{OTHER_USERS}"
         )
     return choose(wanted.strip())
 

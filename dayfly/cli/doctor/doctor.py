@@ -24,7 +24,7 @@ from dayfly.cli.doctor.finding import Finding
 from dayfly.cli.doctor.findings import Facts, Probe, Responses, exit_code, findings
 from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.peer_words import Peers
-from dayfly.cli.service.node_service import is_starting
+from dayfly.cli.service.starting import is_starting
 from dayfly.cli.table import wrapped
 from node.client import Client, NodeRefused, NodeUnreachable
 from node.client.request import NODE_DEFAULT, START_ADVICE

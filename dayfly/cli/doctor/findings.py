@@ -13,7 +13,7 @@ from dayfly.cli.doctor.members import member_findings
 from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.peer_words import Peer, other_releases, undialable
 from dayfly.cli.reach_words import ISOLATED, listed
-from dayfly.cli.service.node_service import STARTING
+from dayfly.cli.service.starting import STARTING
 from node.apps.alerts.members.monitor import STOPPED_FACTOR
 from node.apps.alerts.status.clocks import CLOCK_RISK
 from node.process.terminal import EXIT_UNREACHABLE

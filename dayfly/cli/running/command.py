@@ -79,7 +79,8 @@ def up(
     dayfly.toml. If you use several, the flag wins, then the variable, then the file.
     """
     if as_service:
-        from dayfly.cli.service.node_service import note_progress, service_settings
+        from dayfly.cli.service.node_service import service_settings
+        from dayfly.cli.service.starting import note_progress
 
         gathered = service_settings(flags, file)
     else:

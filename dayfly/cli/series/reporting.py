@@ -61,7 +61,7 @@ def run_and_report(
         with settings.connected() as client:
             warning = with_retries(partial(_report, client, name, definition, mistake, failure, facts), _tell)
     except _REPORT_ERRORS as error:
-        from dayfly.cli.service.node_service import without_second_start
+        from dayfly.cli.service.starting import without_second_start
 
         why = without_second_start(str(error))
         if failure:

@@ -102,7 +102,7 @@ def install(
     command again to apply new settings. The exit code is 0 only if the node answers. On Linux it enables
     lingering, so that the node runs from boot on and after you log out, or warns that it cannot.
     """
-    from dayfly.cli.service import inbox_service, node_service
+    from dayfly.cli.service import inbox_service, node_service, starting
 
     if folder and file:
         raise click.UsageError("--config is for a node; install the node and the inbox one after the other")
@@ -122,7 +122,7 @@ def install(
         else:
             manager = node_service.node_manager(file)
         text = manager.text()
-    if not folder and (warning := left_out_warning(node_service.NAME)):
+    if not folder and (warning := left_out_warning(starting.NAME)):
         warn(warning)
     if only_print:
         click.echo(plain(f"Would write {manager.place}"), err=True)
@@ -204,7 +204,8 @@ def start(ctx: click.Context, inbox: bool) -> None:
 
     The exit code is 0 only if the node answers, and 4 if no service is installed.
     """
-    from dayfly.cli.service.node_service import is_starting, wait_for_node
+    from dayfly.cli.service.node_service import wait_for_node
+    from dayfly.cli.service.starting import is_starting
     from dayfly.cli.service.texts import ServiceError
 
     with _reported():
@@ -247,7 +248,8 @@ def status(inbox: bool) -> None:
 
     The exit code is 0 if the node answers, 3 if it does not, and 4 if no service is installed.
     """
-    from dayfly.cli.service.node_service import STARTING, WAIT_ADVICE, answering_node, is_starting
+    from dayfly.cli.service.node_service import answering_node
+    from dayfly.cli.service.starting import STARTING, WAIT_ADVICE, is_starting
 
     with _reported():
         manager = _installed(inbox)

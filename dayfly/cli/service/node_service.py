@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import re
 import socket
 import sys
 import time
@@ -12,11 +11,11 @@ from pathlib import Path
 from cluster.address import WILDCARD_HOSTS, format_address
 from dayfly.cli.service.environment import carried_variables
 from dayfly.cli.service.managers import POLL_S, Manager, install_checked, manager_of
-from dayfly.cli.service.presence import running_pid, touch, touched_ms
+from dayfly.cli.service.presence import running_pid, touched_ms
+from dayfly.cli.service.starting import NAME, START_S_MAX, service_nodes
 from dayfly.cli.service.texts import Service, ServiceError
-from dayfly.running.local import LocalNode, answers, running_nodes, stop_node
+from dayfly.running.local import LocalNode, answers, stop_node
 from node.client import NodeRefused, NodeUnreachable
-from node.process.clock import system_wall_ms
 from node.process.terminal import tell_lines
 from node.settings.config import Config, load
 from node.settings.folders import config_folder, data_folder
@@ -24,16 +23,8 @@ from node.settings.key_files import KeyFileError
 from node.settings.sources import FILE_NAME, ConfigError, SettingText, gather, usual_file
 from node.settings.table import SETTINGS
 
-NAME = "dayfly"
-
-# A start fails if the node neither answers nor makes progress with its journal for this long.
-START_S_MAX = 120.0
-
 # A command that has waited this long for the journal says so.
 QUIET_S = 3.0
-
-STARTING = "the service is starting; its node answers when it has read its journal"
-WAIT_ADVICE = "To wait for that: dayfly service start"
 
 
 def node_manager(file: Path | None = None) -> Manager:
@@ -72,35 +63,11 @@ def checked_config(file: Path | None) -> Config:
 
 
 def answering_node() -> LocalNode | None:
-    return next((node for node in _nodes() if answers(node)), None)
-
-
-def _nodes() -> list[LocalNode]:
-    pid = running_pid(NAME)
-    return [node for node in running_nodes() if node.pid == pid]
-
-
-def note_progress() -> None:
-    """Tell the commands that wait for this service that its node has read more of its journal."""
-    touch(NAME)
-
-
-def is_starting() -> bool:
-    """Return whether the service runs and has lately made progress, but its node is not up yet."""
-    with contextlib.suppress(OSError, RuntimeError):  # RuntimeError: the home is missing, or another user's.
-        is_recent = abs(system_wall_ms() - touched_ms(NAME)) < START_S_MAX * 1000
-        return is_recent and running_pid(NAME) is not None and not _nodes()
-    return False
-
-
-def without_second_start(message: str) -> str:
-    """Return an error's message. If the service is starting, that replaces the advice to start a node."""
-    cause, count = re.subn(r"(; s|\nS)tart (one|it) with:? `?dayfly up(?s:.*)", "", message)
-    return f"{cause}\n{STARTING}\n{WAIT_ADVICE}" if count and is_starting() else message
+    return next((node for node in service_nodes() if answers(node)), None)
 
 
 def _stop() -> None:
-    for node in _nodes():
+    for node in service_nodes():
         with contextlib.suppress(NodeRefused, NodeUnreachable):  # then the manager kills it
             stop_node(node)
 

@@ -11,7 +11,6 @@ from pathlib import Path
 
 from dayfly.cli.service.texts import ServiceError
 from node.settings.folders import state_folder
-from storage import system
 
 # `running_pid` holds the lock for a moment, too.
 LOCK_TRIES, LOCK_PAUSE_S = 20, 0.05
@@ -24,6 +23,8 @@ def _path(name: str) -> Path:
 @contextlib.contextmanager
 def present(name: str) -> Generator[None]:
     """Raises ServiceError if the service runs already, or OSError."""
+    from storage import system  # a slow import, which client commands do not need
+
     state_folder().mkdir(0o700, parents=True, exist_ok=True)
     with _path(name).open("ab", buffering=0) as file:
         for _ in range(LOCK_TRIES):
@@ -51,6 +52,8 @@ def touched_ms(name: str) -> int:
 
 
 def running_pid(name: str) -> int | None:
+    from storage import system
+
     with contextlib.suppress(FileNotFoundError, ValueError), _path(name).open("r+b", buffering=0) as file:
         text = file.read(32)
         try:
