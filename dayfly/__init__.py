@@ -23,10 +23,10 @@ if TYPE_CHECKING:
     from dayfly.embedded import *  # noqa: F403
     from node.client import *  # noqa: F403 - the two `__all__` list the public names
     from node.client.async_client import AsyncClient as AsyncClient
-    from node.client.async_watch import AsyncValueWatch as AsyncValueWatch
-    from node.client.async_watch import AsyncWatch as AsyncWatch
     from node.client.trio_client import TrioClient as TrioClient
     from node.client.trio_client import TrioWatch as TrioWatch
+    from node.client.watching.async_watch import AsyncValueWatch as AsyncValueWatch
+    from node.client.watching.async_watch import AsyncWatch as AsyncWatch
 else:
     _ASYNC = ("AsyncClient", "AsyncValueWatch", "AsyncWatch", "TrioClient", "TrioWatch")
     _EMBEDDED = ("ACCEPT", "Outcome", "RunningNode", "StoredRecord", "Validator", "Verdict", "run_node")

@@ -116,9 +116,9 @@ WALL_CLOCK = {
 WALL_CLOCK_READERS = {
     "node/process/clock.py",
     "node/client/client.py",
-    "node/client/resolver.py",
-    "node/client/upload.py",
-    "node/client/watch_start.py",
+    "node/client/http/resolver.py",
+    "node/client/files/upload.py",
+    "node/client/watching/watch_start.py",
     "dayfly/cli/clock.py",
 }
 

@@ -24,7 +24,7 @@ from cachetools import LRUCache
 
 from dayfly.bridges.sink import SinkRunner
 from node.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
-from node.client.policy import Patience, Step, decide
+from node.client.http.policy import Patience, Step, decide
 from node.client.progress import Delivery
 from node.delivery.failure import Failure
 from node.delivery.sink import Sink

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 
 from node.client import Client, NodeRefused, NodeUnreachable
-from node.client.policy import Patience, RequestError
+from node.client.http.policy import Patience, RequestError
 from node.client.progress import RECONNECT_S
 from node.client.transport import keep_trying
 from node.http_client.media_types import NDJSON

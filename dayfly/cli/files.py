@@ -23,7 +23,7 @@ from dayfly.cli.prefixes import prefix_to_post
 from dayfly.cli.reach_words import tell_lost
 from dayfly.cli.table import byte_size, print_table
 from node.client import Client, FileView, NodeRefused
-from node.client.download import destination
+from node.client.files.download import destination
 from node.client.transfer import OnFileProgress, file_path
 from node.inputs.duration import duration_s
 from node.inputs.names import plain

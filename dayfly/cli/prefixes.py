@@ -6,8 +6,8 @@ import click
 
 from dayfly.cli.options import text_to_send
 from node.client import Client
-from node.client.missed_names import missed_names
 from node.client.selection import Selection, start_of_ids
+from node.client.watching.missed_names import missed_names
 from node.inputs.prefix import prefix_warning, start_of_pattern
 from node.process.terminal import warn
 from node.system import shell_line

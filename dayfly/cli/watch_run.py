@@ -24,12 +24,12 @@ from dayfly.bridges.sink import BatchRunner, BatchSink, BridgeError, SinkRunner,
 from dayfly.cli.attributes import headline
 from eventbus.wakeup import Wakeup
 from node.client import Client, ReceivedRecord
-from node.client.async_watch import AsyncValueWatch, AsyncWatch
 from node.client.progress import Delivery, Progress
 from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.selection import Selection
-from node.client.state_file import StateFile
-from node.client.value_watch import NamedValueWatch
+from node.client.watching.async_watch import AsyncValueWatch, AsyncWatch
+from node.client.watching.state_file import StateFile
+from node.client.watching.value_watch import NamedValueWatch
 from node.delivery.failure import Failure
 from node.delivery.sink import Sink
 from node.inputs.names import plain

@@ -11,7 +11,6 @@ from itertools import islice
 from pathlib import Path
 from typing import IO, Any, Concatenate, Literal, ParamSpec, Self, TypeVar
 
-from node.client.async_watch import AsyncValueWatch, AsyncWatch
 from node.client.cancellation import Cancellation, cancelled_by
 from node.client.client import Client
 from node.client.event_loop import in_loop, in_thread
@@ -20,6 +19,7 @@ from node.client.progress import WatchState
 from node.client.request import LISTING_LIMIT, RESPONSE_TIMEOUT_S
 from node.client.selection import Selection
 from node.client.transfer import FileProgress, OnFileProgress
+from node.client.watching.async_watch import AsyncValueWatch, AsyncWatch
 from node.schema.files import FileView
 from node.schema.records import ReceivedRecord
 from node.schema.results import Series

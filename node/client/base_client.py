@@ -8,7 +8,7 @@ from typing import Literal, Self
 import msgspec
 
 from node.client.arguments import plain_text
-from node.client.encoding import (
+from node.client.http.encoding import (
     decoded_text,
     is_small_utf8,
     record_path,

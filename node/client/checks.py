@@ -10,7 +10,7 @@ from uuid import NAMESPACE_OID, UUID, uuid4, uuid5
 import msgspec
 
 from node.client.arguments import plain_text
-from node.client.encoding import attribute_headers, record_path, with_query
+from node.client.http.encoding import attribute_headers, record_path, with_query
 from node.client.request import LISTING_LIMIT, BadOption, NodeResponse
 from node.client.series import (
     OLD_NODE,

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from node.client import lazy
 from node.client.arguments import plain_text
 from node.client.base_client import BaseClient
-from node.client.encoding import record_path, wait_query
+from node.client.http.encoding import record_path, wait_query
 from node.client.ids import LearnedPrefix
 from node.client.listing import ListQuery, listed, record_groups, record_pages
 from node.client.record_batches import RecordBatches, checked_strings
@@ -502,9 +502,9 @@ class Client(BaseClient):
             NodeUnreachable: no node answered.
             OSError: the file cannot be read.
         """
+        from node.client.files.upload import FileMetadata, FileSender, UploadLocations
         from node.client.local_file import read_file, sent_name  # slow imports
         from node.client.transfer import FileTransfer
-        from node.client.upload import FileMetadata, FileSender, UploadLocations
 
         file, id, type = plain_text(file), plain_text(id), plain_text(type)
         name = plain_text(name) or (str(file) if isinstance(file, str | Path) else id)
@@ -537,7 +537,7 @@ class Client(BaseClient):
             NodeUnreachable: no node sent the right bytes.
             OSError: the file exists, or cannot be written.
         """
-        from node.client.download import destination, save_file, write_file  # slow imports
+        from node.client.files.download import destination, save_file, write_file  # slow imports
         from node.client.transfer import FileTransfer
 
         transfer = FileTransfer(self.addresses, self._timeout_s, on_progress, self.transport)
@@ -608,7 +608,7 @@ class Client(BaseClient):
             resume: the `state()` or `position()` of an earlier watch, to continue there instead of `since`.
             wait_for_node: if no node answers at the start, keep trying instead of raising NodeUnreachable.
         """
-        from node.client.watch import Watch  # slow import
+        from node.client.watching.watch import Watch  # slow import
 
         return Watch(
             self.addresses,
@@ -631,7 +631,7 @@ class Client(BaseClient):
             prefix: only names that begin with this. As for `newest`, a plain record's id is its name.
             wait_for_node: as for `watch`.
         """
-        from node.client.value_watch import ValueWatch  # slow import
+        from node.client.watching.value_watch import ValueWatch  # slow import
 
         require_one_prefix(prefix)
         return ValueWatch(

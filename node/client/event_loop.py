@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 import trio
 
 from node.client.cancellation import Cancellation, cancelled_by
-from node.client.prefetch import Prefetch
+from node.client.watching.prefetch import Prefetch
 
 # The calls that one asyncio loop runs at a time. This is also trio's default. Watches do not count.
 CALLS_MAX = 40

@@ -21,10 +21,10 @@ from enum import Enum, auto
 import msgspec
 
 from node.client.cancellation import CURRENT, CallCancelled, check_cancelled, interruptible
-from node.client.health import QUIET_S, NodeHealth
-from node.client.patient_socket import PatientSocket
-from node.client.policy import Patience, is_node_unwell
-from node.client.pool import Connection, ConnectionPool
+from node.client.http.health import QUIET_S, NodeHealth
+from node.client.http.patient_socket import PatientSocket
+from node.client.http.policy import Patience, is_node_unwell
+from node.client.http.pool import Connection, ConnectionPool
 from node.client.request import (
     HEALTH_HEADER,
     NodeAddress,

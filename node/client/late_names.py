@@ -2,8 +2,8 @@
 
 from node.client.progress import WatchState
 from node.client.transfer import FileProgress
-from node.client.value_watch import ValueWatch
-from node.client.watch import Watch
+from node.client.watching.value_watch import ValueWatch
+from node.client.watching.watch import Watch
 from node.schema.files import CopyView, FileView, TargetView
 from node.schema.media import VideoView
 from node.schema.status import CheckDetail, CheckStatus, DestinationStatus, MachineStatus, Status

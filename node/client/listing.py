@@ -19,7 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.client.base_client import BaseClient, preferring
-from node.client.encoding import with_query
+from node.client.http.encoding import with_query
 from node.client.request import LISTING_LIMIT
 from node.client.selection import Selection
 from node.http_client.errors import NodeUnreachable

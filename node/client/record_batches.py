@@ -20,9 +20,9 @@ from itertools import chain
 import msgspec
 from msgspec.structs import replace
 
-from node.client.encoding import with_query
 from node.client.exchange import Repeat, Request
-from node.client.policy import Patience
+from node.client.http.encoding import with_query
+from node.client.http.policy import Patience
 from node.client.request import BadOption, NodeResponse
 from node.client.request import lines as read_lines
 from node.http_client.errors import NodeRefused, NodeUnreachable

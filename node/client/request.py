@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from cluster.address import is_loopback
-from node.client.trust import shared_context, trust_version
+from node.client.http.trust import shared_context, trust_version
 from node.http_client.connection import basic_auth, http_connection, send_request
 from node.http_client.errors import DayflyError, NodeRefused, NodeUnreachable
 from node.http_client.retry_after import asked_pause_s

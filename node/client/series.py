@@ -10,7 +10,7 @@ from urllib.parse import quote
 import msgspec
 
 from node.client.arguments import plain_text
-from node.client.encoding import attribute_headers, decoded_text, with_query
+from node.client.http.encoding import attribute_headers, decoded_text, with_query
 from node.client.request import LISTING_LIMIT, BadOption, NodeResponse
 from node.http_client.errors import NodeRefused
 from node.inputs.duration import duration_s

@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.client.cancellation import sleep
-from node.client.policy import Patience, RequestError, Step, decide, pause_s
+from node.client.http.policy import Patience, RequestError, Step, decide, pause_s
 from node.client.request import NodeAddress, NodeResponse, NodeSilent, join_reasons
 from node.client.transport import Repeat, Request, Transport
 from node.http_client.errors import CATCHING_UP, NodeRefused, NodeUnreachable

@@ -25,10 +25,10 @@ from node.client.cancellation import sleep
 from node.client.exchange import Exchange, NodeLost
 from node.client.exchange import Repeat as Repeat
 from node.client.exchange import Request as Request
-from node.client.health import NodeHealth, State
-from node.client.log import log_warning
-from node.client.policy import Patience, RequestError, Step, decide, is_busy, pause_s
-from node.client.pool import ConnectionPool
+from node.client.http.health import NodeHealth, State
+from node.client.http.log import log_warning
+from node.client.http.policy import Patience, RequestError, Step, decide, is_busy, pause_s
+from node.client.http.pool import ConnectionPool
 from node.client.request import PAUSE_S, NodeAddress, NodeResponse, NodeSilent, join_reasons
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.media_types import JSON

@@ -20,7 +20,7 @@ from typing import Final
 from dayfly.bridges.encoder.intake import Intake
 from dayfly.bridges.encoder.messages import DeadLetter
 from node.client import Client, DayflyError
-from node.client.policy import Patience
+from node.client.http.policy import Patience
 from node.client.progress import RECONNECT_S
 from node.client.transfer import file_path
 from node.client.transport import keep_trying

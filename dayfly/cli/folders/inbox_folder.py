@@ -34,7 +34,7 @@ from dayfly.cli.folders.saving import (
 )
 from dayfly.cli.table import byte_size
 from node.client import Client, FileView
-from node.client.download import is_private, part_path, set_time
+from node.client.files.download import is_private, part_path, set_time
 from node.client.progress import FORGET_AFTER_MS
 from storage import system
 

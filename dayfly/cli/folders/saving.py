@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.client import Client, FileView
-from node.client.download import part_path, save_file
+from node.client.files.download import part_path, save_file
 from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transfer import FileTransfer, OnFileProgress, Outages
 from node.inputs.names import NAME_BYTES_MAX, UNSAFE, windows_name

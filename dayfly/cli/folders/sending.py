@@ -35,12 +35,19 @@ from dayfly.cli.folders.waiting import FolderWait
 from dayfly.cli.folders.walk import SPECIAL, Found, Tree, check_name, open_regular, stamp, walk
 from dayfly.cli.table import byte_size
 from node.client import BadOption, Client, FileProgress, FileView, NodeRefused, ReceivedRecord
-from node.client.batches import held_line, wait_query
-from node.client.folders import put_index
+from node.client.files.batches import held_line, wait_query
+from node.client.files.folders import put_index
+from node.client.files.upload import (
+    FileMetadata,
+    FileSender,
+    UploadLocations,
+    is_same_file,
+    is_stale,
+    needs_upload,
+)
 from node.client.local_file import BadFile, LocalFile, read_file, sent_name
 from node.client.request import RESPONSE_TIMEOUT_S
 from node.client.transfer import FileTransfer, OnFileProgress
-from node.client.upload import FileMetadata, FileSender, UploadLocations, is_same_file, is_stale, needs_upload
 from node.inputs.duration import DAY_S, duration_s
 from node.inputs.names import plain
 from node.process.terminal import tell

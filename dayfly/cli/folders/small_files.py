@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from dayfly.cli.folders.walk import read_small, stamp
 from node.client import FileView, NodeRefused
-from node.client.batches import post_batch
+from node.client.files.batches import post_batch
+from node.client.files.upload import as_uploaded
 from node.client.local_file import BadFile, checked_type, mode_and_time
 from node.client.transfer import FileTransfer
-from node.client.upload import as_uploaded
 from node.inputs.media_types import HEAD_BYTES, type_by_content
 from node.schema.files import BatchFile, BatchRow
 from node.schema.reach import Reach

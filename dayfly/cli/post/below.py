@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from copy import copy
 
 from node.client import Client, NodeRefused
-from node.client.policy import Patience
+from node.client.http.policy import Patience
 from node.client.request import NodeAddress, NodeResponse
 from node.client.series import OLD_NODE
 from node.client.transport import keep_trying

@@ -17,8 +17,8 @@ from dayfly.cli.post.below import asking_first, paced, retract_below, waiting_be
 from dayfly.cli.post.shared import end_partial, reached, signing, timeout_option, wait_option, waiting_query
 from dayfly.cli.reach_words import tell_lost
 from node.client import Client, NodeRefused, NodeUnreachable, Reach, Receipt, ReceivedRecord, Series
-from node.client.encoding import record_path
-from node.client.folders import retract_indexes
+from node.client.files.folders import retract_indexes
+from node.client.http.encoding import record_path
 from node.client.request import NodeResponse
 from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
 from node.inputs.names import plain

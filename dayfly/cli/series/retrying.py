@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from node.client.policy import Patience, RequestError
+from node.client.http.policy import Patience, RequestError
 from node.client.transport import keep_trying
 
 RETRY_S = 30.0

@@ -17,7 +17,7 @@ import pytest
 from dayfly.cli.folders.contents import find_contents
 from dayfly.cli.folders.getting import save_contents
 from node.client import Client
-from node.client.folders import put_index, read_folder, retract_indexes
+from node.client.files.folders import put_index, read_folder, retract_indexes
 from node.client.transfer import FileTransfer
 from tests.api.access.endpoints import ADMIN, private_node
 from tests.api.nodes import lone_node

@@ -18,7 +18,7 @@ from dayfly.cli.folders.inbox_rules import Version, numbered
 from dayfly.cli.folders.inbox_state import InboxState
 from dayfly.cli.folders.saving import BadPath, path_parts, save_under
 from node.client import Client
-from node.client.download import part_path
+from node.client.files.download import part_path
 from tests.mounts import mounted
 from tests.processes import cluster
 

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from api.errors import PROBLEMS
 from dayfly.cli.main import cli
 from node.client import Client, NodeRefused, exchange
-from node.client.health import NodeHealth
+from node.client.http.health import NodeHealth
 from node.client.trio_client import TrioClient
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import dayfly

@@ -16,8 +16,8 @@ from dayfly.cli.series.folding import fold
 from dayfly.cli.series.wrapped import TAIL_BYTES_MAX, _Tail
 from node.client import BadOption, Client, NodeRefused, ReceivedRecord
 from node.client.exchange import Exchange
+from node.client.files.upload import FileSender
 from node.client.trio_client import TrioClient
-from node.client.upload import FileSender
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly, on_terminal
 from tests.processes import cluster, free_port, wait_until
@@ -71,7 +71,7 @@ def repeated_late(node):
         # After a probe, the frozen node would never get the request.
         with (
             patch("node.client.transport.Exchange", impatient_with_first),
-            patch("node.client.health.NodeHealth.is_lost", return_value=False),
+            patch("node.client.http.health.NodeHealth.is_lost", return_value=False),
         ):
             yield Client(first, node.url)
         held, _ = frozen.accept()

@@ -12,7 +12,7 @@ import trio
 from dayfly.bridges.sink import SinkRunner, run_command
 from node.client import ReceivedRecord
 from node.client.progress import Delivery
-from node.client.state_file import STATE_BYTES_MAX
+from node.client.watching.state_file import STATE_BYTES_MAX
 from node.delivery.sink import Sink
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.watchers import watching

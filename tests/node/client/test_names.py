@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from dayfly import BadOption, Client, NodeUnreachable
-from node.client.resolver import REFRESH_S, Resolver
+from node.client.http.resolver import REFRESH_S, Resolver
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.node.client.mock_node import mock_node
@@ -47,7 +47,7 @@ def is_looking_up():
 
 @pytest.mark.heavy
 def test_posts_files_and_a_watch_leave_a_frozen_address_over_https(dns, tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr("node.client.stream.KEEPALIVE_S", 1)
+    monkeypatch.setattr("node.client.watching.stream.KEEPALIVE_S", 1)
     dns["all.test"] = ["127.0.0.1", "127.0.0.3"]
     certificate, key = make_certificate(tmp_path, hosts=("all.test",))
     port = free_port()
@@ -85,7 +85,7 @@ def test_a_name_is_looked_up_again_after_failures_and_outlives_its_dns_server(dn
 
 
 def test_neither_localhost_nor_an_unused_name_is_expanded(dns, monkeypatch):
-    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 3600)
+    monkeypatch.setattr("node.client.http.patient_socket.QUIET_S", 3600)
     dns["spare.test"] = ["127.0.0.3", "127.0.0.4"]
     dns["localhost"] = ["127.0.0.3", "127.0.0.1"]
     with mock_node() as mock:
@@ -117,7 +117,7 @@ def test_an_address_that_the_name_has_lost_is_dropped(dns):
 
 
 def test_an_old_lookup_is_renewed_and_keeps_the_order(dns, monkeypatch):
-    monkeypatch.setattr("node.client.resolver.REFRESH_S", 0)
+    monkeypatch.setattr("node.client.http.resolver.REFRESH_S", 0)
     resolver = Resolver()
     addresses = Client("all.test").addresses
     for ips in (["127.0.0.3", "127.0.0.4"], ["127.0.0.5", "127.0.0.4", "127.0.0.3"]):
@@ -143,8 +143,8 @@ def moved(dns, monkeypatch):
             scene.may_answer.wait()
         return resolve(host, *more, **options)
 
-    monkeypatch.setattr("node.client.resolver.time", clock)
-    monkeypatch.setattr("node.client.resolver._WAIT_S", 3600)
+    monkeypatch.setattr("node.client.http.resolver.time", clock)
+    monkeypatch.setattr("node.client.http.resolver._WAIT_S", 3600)
     dns["all.test"] = ["127.0.0.1", "127.0.0.3"]
     with mock_node() as scene.former:
         scene.client = Client(f"all.test:{scene.former.server_port}")
@@ -173,7 +173,7 @@ def test_an_idle_client_looks_its_name_up_while_python_exits(moved, monkeypatch)
 
 
 def test_an_idle_client_goes_on_if_dns_is_silent(moved, monkeypatch):
-    monkeypatch.setattr("node.client.resolver._WAIT_S", 0.01)
+    monkeypatch.setattr("node.client.http.resolver._WAIT_S", 0.01)
     moved.passed_s = REFRESH_S
     assert moved.client.show("/") == {}
 
@@ -188,8 +188,8 @@ def test_a_busy_client_does_not_wait_for_dns(moved):
 def test_a_name_that_is_unknown_at_the_start_is_expanded_at_once(dns, monkeypatch, caplog):
     """After a power cut, a service may start before its DNS server."""
     caplog.set_level("INFO", "dayfly.client")
-    monkeypatch.setattr("node.client.resolver._FRESH_S", -1)
-    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 3600)
+    monkeypatch.setattr("node.client.http.resolver._FRESH_S", -1)
+    monkeypatch.setattr("node.client.http.patient_socket.QUIET_S", 3600)
     with mock_node() as mock:
         url = f"http://all.test:{mock.server_port}"
         client = Client(url)
@@ -203,8 +203,8 @@ def test_a_name_that_is_unknown_at_the_start_is_expanded_at_once(dns, monkeypatc
 
 @pytest.mark.heavy
 def test_a_running_watch_learns_the_new_addresses_of_its_name(dns, monkeypatch):
-    monkeypatch.setattr("node.client.stream.KEEPALIVE_S", 1)
-    monkeypatch.setattr("node.client.resolver.REFRESH_S", 0)
+    monkeypatch.setattr("node.client.watching.stream.KEEPALIVE_S", 1)
+    monkeypatch.setattr("node.client.http.resolver.REFRESH_S", 0)
     dns["all.test"] = ["127.0.0.1"]
     with lone_node("--http-host", "all.test") as node:
         client = Client(f"all.test:{node.port}")

@@ -19,7 +19,7 @@ from node.client.progress import (
     StreamPosition,
     WatchState,
 )
-from node.client.state_file import STATE_BYTES_MAX
+from node.client.watching.state_file import STATE_BYTES_MAX
 from node.schema.records import ReceivedRecord
 
 A, B = "http://a", "http://b"

@@ -9,8 +9,8 @@ from contextlib import contextmanager, suppress
 from http.client import HTTPMessage
 from typing import TypeVar
 
-from node.client.encoding import with_query
-from node.client.policy import Patience, Step, decide
+from node.client.http.encoding import with_query
+from node.client.http.policy import Patience, Step, decide
 from node.client.progress import NodeChoice, decode_event
 from node.client.request import (
     BadOption,

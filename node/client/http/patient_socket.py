@@ -16,7 +16,7 @@ from typing import Any
 
 from cluster.system import NO_LINGER, tune
 from node.client.cancellation import interruptible
-from node.client.health import QUIET_S
+from node.client.http.health import QUIET_S
 from node.system import unacknowledged_bytes
 
 # A write with TLS returns only when all of it is sent, so a larger one could time out while bytes move.

@@ -18,15 +18,15 @@ from typing import Any, Self, TypeVar
 
 import msgspec
 
-from node.client.absence import Absence
-from node.client.missed_names import NameAdvice, warn_of_patterns
-from node.client.prefetch import Prefetch, deadline_after
 from node.client.progress import Delivery, Progress, StreamPosition, WatchState
 from node.client.request import RESPONSE_TIMEOUT_S, NodeAddress
 from node.client.selection import Selection
-from node.client.stream import Streams
 from node.client.transport import Transport
-from node.client.watch_start import Start
+from node.client.watching.absence import Absence
+from node.client.watching.missed_names import NameAdvice, warn_of_patterns
+from node.client.watching.prefetch import Prefetch, deadline_after
+from node.client.watching.stream import Streams
+from node.client.watching.watch_start import Start
 from node.http_client.errors import NodeRefused
 from node.schema.records import ReceivedRecord
 from node.schema.results import Receipt

@@ -25,9 +25,9 @@ from enum import IntEnum, auto
 
 import msgspec
 
-from node.client.log import log_change, may_log_change
+from node.client.http.log import log_change, may_log_change
+from node.client.http.resolver import Resolver
 from node.client.request import BadOption, NodeAddress, connect, send_unchecked, trouble_in
-from node.client.resolver import Resolver
 from node.http_client.errors import CATCHING_UP, NodeUnreachable
 
 # A node that leaves a request unanswered for this long gets a probe.

@@ -8,7 +8,7 @@ from collections import defaultdict, deque
 from collections.abc import Hashable
 from typing import NamedTuple
 
-from node.client.patient_socket import PatientSocket
+from node.client.http.patient_socket import PatientSocket
 from node.client.request import NodeAddress
 
 # For each node, this many connections are kept, and this many short requests run at once. A node takes

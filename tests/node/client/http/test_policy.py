@@ -5,7 +5,7 @@ import io
 import pytest
 
 from node.client import Client, NodeRefused, NodeUnreachable, exchange
-from node.client.policy import Patience, Step, decide
+from node.client.http.policy import Patience, Step, decide
 from node.client.request import CertificateChanged
 from tests.api.nodes import lone_node
 from tests.node.client.mock_node import mock_node

@@ -4,10 +4,10 @@ from collections.abc import AsyncIterator
 from typing import Self, TypeVar
 
 from node.client.event_loop import raise_if_cancelled, wait_for
-from node.client.prefetch import deadline_after
 from node.client.progress import Delivery, WatchState
-from node.client.value_watch import Change, ValueWatch
-from node.client.watch import BaseWatch, Watch
+from node.client.watching.prefetch import deadline_after
+from node.client.watching.value_watch import Change, ValueWatch
+from node.client.watching.watch import BaseWatch, Watch
 from node.schema.records import ReceivedRecord
 
 Item = TypeVar("Item")

@@ -23,7 +23,7 @@ def node():
 @pytest.fixture(autouse=True)
 def _only_events(monkeypatch):
     """The periodic read of all values would hide a missed event."""
-    monkeypatch.setattr("node.client.value_watch.REREAD_S", 1e9)
+    monkeypatch.setattr("node.client.watching.value_watch.REREAD_S", 1e9)
 
 
 def change(values):

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from node.client import Client, NodeRefused, NodeUnreachable
-from node.client.health import PROBE_S, QUIET_S
+from node.client.http.health import PROBE_S, QUIET_S
 from tests.api.nodes import lone_node
 from tests.node.client.mock_node import mock_node
 from tests.processes import ROOT, cluster, free_port, wait_until
@@ -84,7 +84,7 @@ def test_a_thawed_node_skips_abandoned_requests(node):
 @pytest.mark.also_https
 def test_a_request_that_must_not_run_late_is_not_sent_to_a_frozen_node(node, monkeypatch):
     # If the second node missed its only probe too, the client would stay with the first one.
-    monkeypatch.setattr("node.client.health.PROBE_S", 6.0)
+    monkeypatch.setattr("node.client.http.health.PROBE_S", 6.0)
     with lone_node() as first, ThreadPoolExecutor() as threads:
         Client(first.url).set("kept", "1")
         with frozen(first):
@@ -98,7 +98,7 @@ def test_a_request_that_must_not_run_late_is_not_sent_to_a_frozen_node(node, mon
 @pytest.mark.heavy
 def test_once_sent_such_a_request_waits_for_the_thaw(node):
     with lone_node() as first, ThreadPoolExecutor() as threads, pytest.MonkeyPatch.context() as patch:
-        patch.setattr("node.client.health.NodeHealth.check_best", lambda *_: None)
+        patch.setattr("node.client.http.health.NodeHealth.check_best", lambda *_: None)
         client = Client(first.url, node.url)
         with frozen(first):
             client.transport.health.answered(client.addresses[0], "")  # as just before the freeze
@@ -203,8 +203,8 @@ def test_calls_avoid_a_node_that_a_watch_has_found_silent(node):
 @pytest.mark.heavy
 @pytest.mark.parametrize("method", ["GET", "POST"])
 def test_a_silent_node_is_left_although_the_other_answers_probes_slowly(monkeypatch, method):
-    monkeypatch.setattr("node.client.health.PROBE_S", 0.35)
-    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 0.2)
+    monkeypatch.setattr("node.client.http.health.PROBE_S", 0.35)
+    monkeypatch.setattr("node.client.http.patient_socket.QUIET_S", 0.2)
     with socket.create_server(("127.0.0.1", 0)) as silent, mock_node() as far:
         far.probe_s = 0.4
         client = Client(str(silent.getsockname()[1]), far.url, timeout_s=ENDLESS_S)
@@ -213,8 +213,8 @@ def test_a_silent_node_is_left_although_the_other_answers_probes_slowly(monkeypa
 
 
 def test_a_full_node_is_left_although_all_probes_are_slow(monkeypatch):
-    monkeypatch.setattr("node.client.health.PROBE_S", 0.35)
-    monkeypatch.setattr("node.client.health.PROBE_STEP_S", 60)
+    monkeypatch.setattr("node.client.http.health.PROBE_S", 0.35)
+    monkeypatch.setattr("node.client.http.health.PROBE_STEP_S", 60)
     with mock_node(200, {"dayfly-health": "full"}) as full, mock_node() as far:
         full.probe_s = 15
         far.probe_s = 0.5

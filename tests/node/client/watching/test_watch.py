@@ -176,7 +176,7 @@ def test_a_fork_during_a_wait_is_an_error_that_names_the_fix(monkeypatch):
         Client(str(silent.getsockname()[1])).watch() as watch,
     ):
         assert watch.next(0) is None
-        monkeypatch.setattr("node.client.prefetch.os", SimpleNamespace(getpid=lambda: -1))
+        monkeypatch.setattr("node.client.watching.prefetch.os", SimpleNamespace(getpid=lambda: -1))
         with pytest.raises(RuntimeError, match="after the fork"):
             watch.next(5)
         monkeypatch.undo()

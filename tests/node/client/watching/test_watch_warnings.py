@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from api.feeds.checkpoint import Checkpoint, Span
 from dayfly import Client, NodeUnreachable
-from node.client.absence import Absence, NodeClock
 from node.client.base_client import BaseClient
+from node.client.watching.absence import Absence, NodeClock
 from tests.dayfly.cli.fake_nodes import impostor
 from tests.processes import free_port, wait_until
 
@@ -89,7 +89,7 @@ def test_a_recent_checkpoint_outweighs_a_contact_time_that_fell_behind(client, w
 
 def test_a_running_watch_warns_only_after_a_long_pause(client, monkeypatch):
     now_ms = 0
-    monkeypatch.setattr("node.client.absence._monotonic_ms", lambda: now_ms)
+    monkeypatch.setattr("node.client.watching.absence._monotonic_ms", lambda: now_ms)
     told = []
     absence = Absence(None, told.append)
     with client.ask("GET", "/v1/node") as response:

@@ -21,9 +21,9 @@ from urllib.parse import quote, urlencode
 from msgspec.structs import replace
 
 from node.client.arguments import plain_text
-from node.client.batches import held_line, post_batch, wait_query
 from node.client.cancellation import sleep
-from node.client.encoding import attribute_headers, record_path
+from node.client.files.batches import held_line, post_batch, wait_query
+from node.client.http.encoding import attribute_headers, record_path
 from node.client.ids import default_prefix
 from node.client.local_file import BadFile, LocalFile
 from node.client.request import BadOption

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from node.client.base_client import BaseClient
-from node.client.encoding import with_query
+from node.client.http.encoding import with_query
 from node.client.request import NodeAddress
 from node.client.selection import Selection, start_of_ids
 from node.client.transport import Transport

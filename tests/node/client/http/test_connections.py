@@ -12,9 +12,9 @@ from contextlib import ExitStack
 import pytest
 
 from node.client import Client, NodeUnreachable
-from node.client.patient_socket import PatientSocket
-from node.client.pool import CONNECTIONS_MAX
-from node.client.trust import shared_context
+from node.client.http.patient_socket import PatientSocket
+from node.client.http.pool import CONNECTIONS_MAX
+from node.client.http.trust import shared_context
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.node.client.mock_node import mock_node
@@ -76,7 +76,7 @@ def test_a_fork_has_its_own_connection_and_nobody_has_to_close():
 
 
 def test_long_waits_hold_back_no_request(monkeypatch):
-    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 3600)
+    monkeypatch.setattr("node.client.http.patient_socket.QUIET_S", 3600)
     paths = ["/v1/records?wait=60s"] * CONNECTIONS_MAX + ["/v1/node"] * CONNECTIONS_MAX
     with ThreadPoolExecutor(len(paths)) as threads, mock_node(200, WELL) as mock:
         mock.may_answer.clear()
@@ -90,7 +90,7 @@ def test_long_waits_hold_back_no_request(monkeypatch):
 @pytest.mark.parametrize("since", ["now", "all"])
 def test_watches_queue_while_their_node_stalls(monkeypatch, since):
     """Otherwise a hundred of them pile up at a busy node, which resets those beyond its limit."""
-    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 0.01)
+    monkeypatch.setattr("node.client.http.patient_socket.QUIET_S", 0.01)
     with mock_node() as mock, ExitStack() as stack:
         mock.may_answer.clear()
         client = Client(mock.url)
@@ -180,7 +180,7 @@ def test_one_read_takes_all_tls_records_that_have_arrived(tmp_path, junk):
 
 
 def test_a_node_is_not_silent_while_it_takes_the_request(monkeypatch):
-    monkeypatch.setattr("node.client.patient_socket.QUIET_S", 0.01)
+    monkeypatch.setattr("node.client.http.patient_socket.QUIET_S", 0.01)
     reports = []
 
     def on_silence(is_sending):

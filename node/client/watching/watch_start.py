@@ -12,12 +12,12 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from node.client.absence import Absence, NodeClock
-from node.client.encoding import with_query
+from node.client.http.encoding import with_query
 from node.client.progress import WatchState
 from node.client.request import LISTING_LIMIT
 from node.client.selection import Selection
-from node.client.stream import Streams
+from node.client.watching.absence import Absence, NodeClock
+from node.client.watching.stream import Streams
 from node.http_client.media_types import NDJSON
 from node.inputs.duration import duration_s
 from node.schema.records import ReceivedRecord, RecordPage

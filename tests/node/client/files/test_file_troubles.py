@@ -4,7 +4,8 @@ import io
 
 import pytest
 
-from node.client import Client, NodeUnreachable, upload
+from node.client import Client, NodeUnreachable
+from node.client.files import upload
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.dayfly.commands import answering

@@ -20,16 +20,16 @@ from random import Random
 from typing import NamedTuple
 
 from node.client.arguments import plain_text
-from node.client.encoding import record_path, with_query
-from node.client.missed_names import warn_of_patterns
-from node.client.prefetch import deadline_after
+from node.client.http.encoding import record_path, with_query
 from node.client.progress import NodeChoice, decode_event, decode_record
 from node.client.request import NodeAddress
 from node.client.selection import Selection, folder_of
 from node.client.series import is_from_old_node, series_path
-from node.client.stream import Streams
 from node.client.transport import Transport
-from node.client.watch import BaseWatch, check_rights
+from node.client.watching.missed_names import warn_of_patterns
+from node.client.watching.prefetch import deadline_after
+from node.client.watching.stream import Streams
+from node.client.watching.watch import BaseWatch, check_rights
 from node.http_client.errors import NodeRefused
 from node.http_client.media_types import NDJSON
 from node.schema.records import ReceivedRecord

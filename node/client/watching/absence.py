@@ -16,7 +16,7 @@ from http.client import HTTPMessage
 import msgspec
 
 from node.client.progress import WatchState
-from node.client.stream import SILENCE_S
+from node.client.watching.stream import SILENCE_S
 from node.inputs.duration import duration_text
 
 # A checkpoint begins with its version, and the first and last time that it covers (api/feeds/checkpoint.py).

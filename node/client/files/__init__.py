@@ -1,0 +1,1 @@
+"""Uploads, downloads, batches of files, and the indexes of folders."""

@@ -1,0 +1,1 @@
+"""How a request reaches a node: the health of nodes, connections, TLS, and what follows a failure."""
