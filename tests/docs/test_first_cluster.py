@@ -27,7 +27,7 @@ from tests.doctor import PATIENT_DOCTOR
 from tests.processes import ROOT, free_port, wait_until
 
 PAGE = (ROOT / "docs/first-cluster.md").read_text()
-STAND_IN = ROOT / "tests/dayfly/cli/service_stand_in.py"
+STAND_IN = ROOT / "tests/dayfly/cli/service/service_stand_in.py"
 
 
 def blocks(text, language):

@@ -19,7 +19,7 @@ from tests.processes import ROOT, wait_until
 
 pytestmark = pytest.mark.heavy
 
-STAND_IN = ROOT / "tests/dayfly/cli/service_stand_in.py"
+STAND_IN = ROOT / "tests/dayfly/cli/service/service_stand_in.py"
 
 
 @contextmanager

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.dayfly.cli.folders import read, write
+from tests.dayfly.cli.folders.trees import read, write
 from tests.files import MIB, noise, put
 from tests.processes import cluster, wait_until
 

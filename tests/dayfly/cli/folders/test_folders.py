@@ -15,7 +15,7 @@ from dayfly.cli.folders.walk import walk
 from node.client import Client, NodeRefused
 from node.client.transfer import FileTransfer
 from tests.api.nodes import lone_node
-from tests.dayfly.cli.folders import read, write
+from tests.dayfly.cli.folders.trees import read, write
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, dayfly
 from tests.dayfly.terminals import in_terminal
 from tests.files import MIB, noise, put

@@ -13,7 +13,7 @@ from dayfly.cli.folders.inbox_state import state_path
 from node.client import Client
 from node.names.new_id import new_id
 from tests.api.nodes import lone_node
-from tests.dayfly.cli.inboxes import inbox, put, tree  # noqa: F401
+from tests.dayfly.cli.folders.inboxes import inbox, put, tree  # noqa: F401
 from tests.mounts import mounted
 from tests.processes import wait_until
 

@@ -1,10 +1,8 @@
-"""Trouble with a set-up that its owner must hear of: certificates, lost files, a phone's token."""
+"""The client port's certificate, as `doctor`, logins and watches meet it."""
 
 import json
 import os
-import shlex
 import shutil
-import signal
 import ssl
 import subprocess
 from contextlib import contextmanager, nullcontext
@@ -14,7 +12,6 @@ import pytest
 
 from dayfly import Client, NodeUnreachable
 from dayfly.cli.connect.logins import logins_path
-from dayfly.running.local import nodes_folder, running_nodes
 from node.http_client.connection import fingerprint_of
 from node.process.clock import system_wall_ms
 from node.settings.self_signed import new_private_key, self_signed
@@ -207,42 +204,3 @@ def test_a_watch_tells_of_a_certificate_that_prolongs_an_outage():
     assert outage == next_outage == f"no node answers at {', '.join(urls)}; trying again"
     assert f"the certificate of {urls[0]} is not trusted" in refusal
     assert recovery == f"{urls[0]} answers again"
-
-
-@pytest.mark.heavy
-def test_a_node_writes_its_lost_file_again():
-    with lone_node("--private") as node:
-        before = running_nodes()
-        shutil.rmtree(nodes_folder())
-        wait_until(lambda: running_nodes() == before, "the file is back")
-        assert run("post", "a", "--node", node.url).exit_code == 0
-        node.process.send_signal(signal.SIGTERM)
-        node.process.wait()
-        assert list(nodes_folder().iterdir()) == []
-
-
-@pytest.mark.heavy
-def test_the_token_for_a_second_topic_keeps_the_first_and_another_one_uploads(tmp_path):
-    def command(topic, *more, step=0):
-        steps = json.loads(run("phone", topic, "--node", node.url, *more).stdout)["steps"]
-        return shlex.split(steps[step]["literal"])[1:]
-
-    assert run("keygen", "-o", "key").exit_code == 0
-    flags = ("--private", "--key-file", str(tmp_path / "key"), "--public-url", "https://a.example")
-    with lone_node(*flags, "--files", "all") as node:
-        assert run("token", "add", "phone", "--read", "gone/").exit_code == 0
-        run("token", "revoke", "phone")
-        assert run("token", "add", "phone", "--read", "it's*").exit_code == 0
-        assert run(*command("alerts")).exit_code == 0
-        assert command("backups")[3:] == ["--read", "alerts/", "--read", "backups/", "--read", "it's*"]
-        token = run(*command("backups")).stdout.strip()
-        assert node.ask("GET", "/alerts,backups/json?poll=1", authorization=f"Bearer {token}").status == 200
-        guest = run("token", "add", "guest", "--read", "door/").stdout.strip()
-        assert command("door", "--token", guest)[3:] == ["--read", "door/"]
-        camera = run(*command("photos", step=1)).stdout.strip()
-        for bearer, id, status in (
-            (camera, "photos/a", 201),
-            (camera, "backups/a", 403),
-            (token, "backups/a", 403),
-        ):
-            assert node.ask("PUT", f"/v1/files/{id}", "x", authorization=f"Bearer {bearer}").status == status

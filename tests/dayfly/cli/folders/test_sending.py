@@ -12,7 +12,7 @@ from node.client.files.upload import reach_of
 from node.settings.tokens_file import read_tokens_file
 from tests.api.access.endpoints import ADMIN, private_node
 from tests.api.nodes import lone_node
-from tests.dayfly.cli.folders import write
+from tests.dayfly.cli.folders.trees import write
 from tests.dayfly.commands import dayfly
 
 

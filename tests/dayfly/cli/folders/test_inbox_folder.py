@@ -22,7 +22,7 @@ from node.client.files.download import part_path
 from tests.mounts import mounted
 from tests.processes import cluster
 
-SAMPLE = Path(__file__).parents[2] / "releases/data/inbox-v1.sql"
+SAMPLE = Path(__file__).parents[3] / "releases/data/inbox-v1.sql"
 DAY_MS = 86_400_000
 GROUP = [f"file{number}" for number in range(20)]
 

@@ -17,7 +17,7 @@ from node.client import Client, NodeUnreachable, exchange, transfer
 from node.client.files import download
 from node.client.files.folders import put_index, read_folder
 from tests.api.nodes import lone_node
-from tests.dayfly.cli.folders import read, write
+from tests.dayfly.cli.folders.trees import read, write
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.files import noise, post_manifest, put, wait_state
 from tests.processes import cluster, wait_until
