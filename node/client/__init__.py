@@ -13,16 +13,16 @@ The modules, by subject:
 
 - The classes: `client` on top of `base_client`, and `async_client`, which runs it in threads with the help of
   `event_loop` and `cancellation`.
-- A request: `transport` chooses the node, by `health`, `resolver` and `policy`. `exchange` asks that node,
-  with `request`, `pool`, `patient_socket` and `trust`. `encoding` makes paths and queries, and `log` reports.
+- A request: `transport` chooses the node, and `exchange` asks it, with `request` and the folder `http`.
 - Records: `record_batches` posts many, `listing` lists them, and `selection` says which ones a listing or a
   watch wants. `ids` and `signing` complete a post.
 - Values and checks: `series`, `checks` and `zone`.
-- Watches: `watch`, `value_watch` and `async_watch`. The thread in `prefetch` reads the nodes' `stream`.
-  `watch_start` finds the beginning, `progress` keeps the position, and `state_file` saves it.
-- Files: `upload` and `download`, with `transfer` and `local_file`. `batches` sends many files at once, and
-  `folders` has the index of a folder.
+- Watches: the folder `watching`. `progress` keeps their position.
+- Files: the folder `files`, with `transfer` and `local_file`.
 - Imports: `late_names` and `lazy` defer slow ones. `connection` and `trio_client` keep earlier import paths.
+
+A pickle names the module of each class in it. So the modules of a `Client`, a `WatchState`, a `FileProgress`
+and the errors stay in this folder, even if their subject has a subfolder.
 """
 
 from typing import TYPE_CHECKING

@@ -1,1 +1,1 @@
-"""Uploads, downloads, batches of files, and the indexes of folders."""
+"""Files: `upload` and `download` move one, `batches` sends many, and `folders` has a folder's index."""

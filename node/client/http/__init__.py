@@ -1,1 +1,5 @@
-"""How a request reaches a node: the health of nodes, connections, TLS, and what follows a failure."""
+"""How a request reaches a node.
+
+`health`, `resolver` and `policy` choose the node. `pool`, `patient_socket` and `trust` make its connections.
+`encoding` makes paths and queries, and `log` reports.
+"""
