@@ -84,9 +84,8 @@ def wait_for(page, id, *names):
 
 @pytest.mark.timeout(400)
 def test_each_record_comes_once_through_restarts_and_a_frozen_node(browser, tmp_path, monkeypatch):
-    monkeypatch.setattr(
-        "node.client.watching.stream.SILENCE_S", 6.0
-    )  # A watch with one address is more patient.
+    # A watch with one address is more patient.
+    monkeypatch.setattr("node.client.watching.stream.SILENCE_S", 6.0)
     port, posted, watched = free_port(), [], []
     url = f"http://127.0.0.1:{port}"
     with (

@@ -255,9 +255,8 @@ def test_a_hundred_watches_starve_nobody(node, loop):
 @pytest.mark.heavy
 @both
 def test_a_cancelled_call_resets_its_connection_and_is_not_sent_on(loop, monkeypatch, caplog):
-    monkeypatch.setattr(
-        "node.client.http.patient_socket.QUIET_S", 3600
-    )  # Only the cancellation ends the wait.
+    # Only the cancellation ends the wait.
+    monkeypatch.setattr("node.client.http.patient_socket.QUIET_S", 3600)
     accepted = []
 
     def has_arrived():
