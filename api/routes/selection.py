@@ -27,7 +27,8 @@ from validator.series import ending_of, is_readable, name_of
 
 PIECE_RECORDS = 500
 
-# A scan begins with so many small pieces, which are enough for a page of 100 records or a long poll.
+# A scan begins with so many small pieces, which are enough for a page of 100 records or a long poll. A piece
+# that a slow core or disk cuts short counts only in part.
 SMALL_PIECES = 2
 SMALL_PIECE_RECORDS = 64
 
@@ -121,7 +122,7 @@ class Scan:
         self._node = node
         self._turns = turns
         self._end_seq = node.store_statistics().seq
-        self._pieces = 0
+        self._small_pieces = 0.0
         self._is_backwards = selection.position.before_seq is not None
         self._search = Search(selection.search, is_loose=selection.is_loose) if selection.search else None
         prefixes = selection.prefixes
@@ -130,14 +131,17 @@ class Scan:
 
     async def piece(self, seq: int) -> Piece:
         """Scan the piece that follows `seq`. A piece that prepares a shortcut stays at `seq`."""
-        node, is_small = self._node, self._pieces < SMALL_PIECES
-        self._pieces += 1
+        node, is_small = self._node, self._small_pieces < SMALL_PIECES
         async with self._turns.small if is_small else self._turns.large:
             rest = self._rest(seq) if self._shortcut and not is_small else range(0)
             if self._shortcut and rest and self._shortcut.prepare(rest):
                 return Piece([], seq, is_last=False)
             count = min(SMALL_PIECE_RECORDS, PIECE_RECORDS) if is_small else PIECE_RECORDS
-            found, last_seq = await self._filter(seq, self._read(seq, rest, count))
+            arrived = self._read(seq, rest, count)
+            if is_small:
+                chars = sum(len(record.raw) for _, record in arrived if record)
+                self._small_pieces += max(len(arrived) / count, chars / PIECE_CHARS)
+            found, last_seq = await self._filter(seq, arrived)
         if last_seq is None:
             return Piece(found, found[-1][0] if found else seq, is_last=True)
         end_seq = max(self._end_seq, node.admission.winner_seq)

@@ -310,3 +310,11 @@ async def test_small_reads_pass_a_large_one_but_only_a_few_at_a_time(nursery):
             turns.small.release()
             await trio.testing.wait_all_tasks_blocked()
             assert done == [records]
+
+
+async def test_a_small_read_stays_small_on_a_slow_core(tmp_path, monkeypatch):
+    monkeypatch.setattr("storage.journal.rows.SLICE_S", -1)
+    write_day(tmp_path, log_line)
+    turns, selection = Turns(), Selection(Position(after_seq=2950))
+    async with started(tmp_path) as it, turns.large:
+        assert len([record async for _, record in selection.records(it.node, turns) if record]) == 50
