@@ -143,33 +143,37 @@ def record_groups(client: BaseClient, query: ListQuery, last: int | None) -> Ite
             if not page.more:
                 yield page.records
                 return
-            end = end or _newest_place(at_node, query)
+            if place := _place(page.next):
+                end = end or _newest_place(at_node, query)
             yielded.update(record.id for record in page.records)
             yield page.records
             # The cursor keeps the time for which a span such as `10m` stood.
-            client, query, place = at_node, replace(query, since=page.next), _place(page.next)
-            if place.boot != end.boot or place.seq >= end.seq:
+            client, query = at_node, replace(query, since=page.next)
+            if place and end and (place.boot != end.boot or place.seq >= end.seq):
                 break
     from tempfile import SpooledTemporaryFile  # slow import
 
     with SpooledTemporaryFile(SPOOL_BYTES_MAX) as spool:
         for line, record in listed(client, "records", ReceivedRecord, query):
             # Another node begins the list again. The same node repeats an id only for a conflict's winner.
-            if record.id not in yielded or _place(record.cursor).boot == place.boot:
+            if record.id not in yielded or (place and record.cursor.startswith(f"{place.boot}.")):
                 spool.write(line + b"\n")
         spool.seek(0)
         while lines := spool.readlines(GROUP_BYTES):
             yield [msgspec.json.decode(line, type=ReceivedRecord) for line in lines]
 
 
-def _newest_place(client: BaseClient, query: ListQuery) -> _Place:
+def _newest_place(client: BaseClient, query: ListQuery) -> _Place | None:
     _, page = next(_pages(client, replace(query, since="now"), "since", 1, stays=False))
     return _place(page.next)
 
 
-def _place(cursor: str) -> _Place:
-    boot, seq, _ = cursor.split(".")
-    return _Place(boot, int(seq))
+def _place(cursor: str) -> _Place | None:
+    """Return None for a cursor of another form. A program's test double of a node makes up its own."""
+    with suppress(ValueError):
+        boot, seq, _ = cursor.split(".")
+        return _Place(boot, int(seq))
+    return None
 
 
 def listed(
