@@ -38,8 +38,8 @@ class PlotView(msgspec.Struct, frozen=True, omit_defaults=True):
     """The oldest point comes first. `unit` is that of the newest number, such as `%` in `79%`. Values that
     are not numbers, or have another unit, are left out.
 
-    With the parameter `points`, `left_out` is the number of those values, and `more` is true if the series
-    also has older values than the 100,000 that were read."""
+    With the parameter `points`, `left_out` is the number of those values, without a check's alarms and
+    recoveries. `more` is true if the series also has older values than the 100,000 that were read."""
 
     points: list[PointView]
     unit: str = ""
@@ -95,20 +95,20 @@ def _parse_points(text: str | None) -> int:
 async def _plot(node: Node, name: str, points_max: int) -> PlotView:
     spans = Spans(points_max)
     unit: str | None = None
-    count = plotted = 0
+    count = left_out = 0
     # One value beyond the limit shows whether there are more.
     for piece in node.series.reading_slices(name, VALUES_MAX + 1):
-        for time_ms, value, its_unit in piece:
+        for time_ms, value, its_unit, is_notice in piece:
             count += 1
-            if its_unit is None or count > VALUES_MAX:
+            if count > VALUES_MAX:
                 continue
             if unit is None:
                 unit = its_unit
-            if its_unit == unit:
+            if its_unit is not None and its_unit == unit:
                 spans.add(time_ms, value)
-                plotted += 1
+            elif not is_notice:
+                left_out += 1
         await trio.lowlevel.checkpoint()
-    left_out = min(count, VALUES_MAX) - plotted
     return PlotView(spans.points(), unit or "", left_out, more=count > VALUES_MAX)
 
 

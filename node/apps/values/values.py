@@ -32,8 +32,9 @@ __all__ = ["Values", "name_of", "rank_of"]
 # Entries that are read or checked before other tasks get a turn.
 SLICE_VALUES = 500
 
-# A value's time stamp, number and unit. The unit is None if the text is no number.
-Reading = tuple[int, float, str | None]
+# A value's time stamp, number and unit, and whether it is a notice, such as a check's alarm.
+# The unit is None if the text is no number.
+Reading = tuple[int, float, str | None, bool]
 
 
 class ValueHooks(Protocol):
@@ -173,7 +174,7 @@ class Values(Application, AdmissionHooks):
                 if flags & PLANNED:  # Its time stamp differs from its rank, and it stays in memory.
                     readings += map(_reading_of, self._read([seq]))
                 else:
-                    readings.append((time_ms, number, history.units[unit_index]))
+                    readings.append((time_ms, number, history.units[unit_index], flags & NOTICE != 0))
             yield readings
             before, left = entries[-1][:2], left - len(readings)
 
@@ -373,4 +374,4 @@ class Values(Application, AdmissionHooks):
 
 def _reading_of(record: Record) -> Reading:
     number, unit = number_in(record.raw) or (0.0, None)
-    return record.time_stamp, number, unit
+    return record.time_stamp, number, unit, is_notice(record)

@@ -53,6 +53,23 @@ def test_a_plot_has_only_the_unit_of_the_newest_number(node):
     assert node.get("/v1/plots/unit/used?points=9")["left_out"] == 2
 
 
+@pytest.mark.parametrize("is_also_an_id", [False, True])
+def test_the_alarm_and_the_recovery_of_a_silent_sensor_are_no_values_left_out(node, is_also_an_id):
+    name = f"silent-{is_also_an_id}/t"
+    if is_also_an_id:  # The plot then reads the records instead of the index.
+        node.post("19", name)
+    for raw, tags in (
+        ("20", ""),
+        ("silent", "report-missing"),
+        ("back", "recovered"),
+        ("off", ""),
+        ("21", ""),
+    ):
+        assert node.ask("PUT", f"/v1/series/{name}?tags={tags}", raw).status < 300
+    plot = node.get(f"/v1/plots/{name}?points=1")
+    assert (plot["points"][0]["high"], plot["left_out"]) == (21, 1)
+
+
 @pytest.mark.parametrize(
     ("limit", "said"),
     [(4, (9, 1, None)), (3, (2, 1, True))],
