@@ -1,5 +1,7 @@
 """Values and alerts for a test's host, from the constructors that `Node` calls."""
 
+from types import SimpleNamespace
+
 from cluster.engine.unsent import Unsent
 from cluster.protocol.engine_io import Now
 from cluster.registry.table import RegistryTable
@@ -15,7 +17,7 @@ def add_scheduling(host, wall_ms, expired=(), **environment):
         "table": RegistryTable(),
         "write": lambda entries: None,
         "listen_to_registry": lambda listener, part: None,
-        "machines": None,
+        "machines": SimpleNamespace(own_id=""),
         "unsent": Unsent((), host.ttl_ms, lambda: False),
         "reached": tuple,
         "now": lambda: Now(0.0, wall_ms()),
