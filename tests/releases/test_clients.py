@@ -56,6 +56,6 @@ def test_the_client_fails_over_to_an_old_node(release, tmp_path):
 
 def test_an_old_client_uses_this_node(release, node, tmp_path):
     code = unpack(tmp_path, release)
-    line = [sys.executable, "-c", OLD_PROGRAM, f"by/{release}", node.url]
+    line = [sys.executable, "-c", OLD_PROGRAM, f"by/{release}/a", node.url]
     subprocess.run(line, cwd=code, env={**os.environ, "PYTHONPATH": str(code)}, check=True, timeout=60)
-    assert Client(node.url).get(f"by/{release}").raw == "Küche"
+    assert Client(node.url).get(f"by/{release}/a").raw == "Küche"
