@@ -238,8 +238,9 @@ def test_a_backlog_that_is_larger_than_the_room_drains(broker, moto, tmp_path): 
         ask(moto, "PUT", f"/bucket/{number}.mp4", bytes([number]) * 100_000)
     ask(moto, "PUT", "/bucket/a//b", b"obstore cannot list this name")
     buckets = [f"--{side}-bucket=s3://bucket?endpoint={moto.url}" for side in ("input", "output")]
+    # A waiting message reserves its size for a moment when it asks for room. A result must fit beside that.
     with (
-        lone_node(*sleeper(tmp_path, 0), "--files-max=200000") as node,
+        lone_node(*sleeper(tmp_path, 0), "--files-max=250000") as node,
         encoder(broker, node, *buckets, "--retract-finished") as command,
     ):
         command.wait_for(TAKING)
