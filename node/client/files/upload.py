@@ -265,7 +265,7 @@ class FileSender:
         """Wait until the nodes have the record. Those that hold the bytes under another name may lack it."""
         reach = file.reach
         assert reach is not None
-        is_enough = reach.ok >= (reach.of if self.wait == "all" else self.wait or 1)
+        is_enough = reach.ok >= (reach.of if self.wait == "all" else min(self.wait or 1, reach.of))
         left_s = STALL_S if self.wait_s is None else max(self.wait_s - reach.ms / 1000, 0)
         row = self._post_record(left_s if is_enough else 0)
         if row.status >= 300:

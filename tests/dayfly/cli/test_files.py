@@ -58,6 +58,14 @@ def test_a_node_without_room_is_named(node: NodeProcess, tmp_path: Path) -> None
     assert "only 1 of 2 nodes have large; there is no room on birch" in sent.err
 
 
+def test_a_wait_for_too_many_nodes_counts_those_that_held_the_bytes_before(node, tmp_path):
+    (tmp_path / "a").write_bytes(noise(MIB + 1))
+    for name in ("first", "second", "third"):
+        sent = run(node.url, tmp_path, "send", "a", "--name", name, "--wait", "3")
+        assert (sent.code, sent.lines[0]["reach"]["ok"]) == (4, 2)
+        assert "only 2 keep files" in sent.err
+
+
 def test_lists_show_files_and_not_manifests(node: NodeProcess) -> None:
     """People see the name and the size."""
     put(node, "listed/1?name=cat.png", noise(2048))
