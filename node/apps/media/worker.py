@@ -29,6 +29,10 @@ JOB_FREE_BYTES: Final = 1024**3
 # How long the search for ffmpeg is cached, so that a new installation needs no restart.
 FIND_AGAIN_S: Final = 5.0
 
+# How long a result waits for room. An upload may hold room for only a moment, as when `dayfly encoder` asks
+# whether a video would fit, and a refusal throws the whole encoding away.
+ROOM_WAIT_S: Final = 2.5
+
 ENCODE_BOUNDS_S: Final = (1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000)
 
 
@@ -220,7 +224,13 @@ class Worker:
 
         posted = PostedFile(path.name, "image/jpeg" if path.suffix == ".jpg" else "video/mp4")
         made = trio.Path(path)
-        with await self._uploads.begin(posted, (await made.stat()).st_size) as upload:
+        size = (await made.stat()).st_size
+        try:
+            upload = await self._uploads.begin(posted, size)
+        except FileError:
+            await trio.sleep(ROOM_WAIT_S)
+            upload = await self._uploads.begin(posted, size)
+        with upload:
             async with await made.open("rb") as opened:
                 while data := await opened.read(CHUNK_BYTES):
                     await upload.write(data)

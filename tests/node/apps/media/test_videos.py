@@ -110,6 +110,19 @@ async def test_a_result_that_does_not_fit_names_the_limit_and_leaves_nothing(tmp
         await site.until(lambda: len(site.node.files.living()) == 1)
 
 
+async def test_a_result_waits_for_room_that_an_upload_holds_for_a_moment(tmp_path):
+    async with running(tmp_path, files_max="50MB") as site:
+        job = await site.upload(clip("plain.mp4"))
+        blob_store = site.node.files.copies.blob_store
+        refused = trio.Event()
+        site.node.files.room.note_refusal = lambda limit: refused.set()
+        with await site.node.uploads.begin(PostedFile("", ""), blob_store.bytes_max - blob_store.bytes):
+            with trio.fail_after(150):
+                await refused.wait()
+        await site.until(lambda: site.videos.ready(job) or site.videos.describe(job).tries[0].code)
+        assert site.videos.ready(job)
+
+
 async def test_a_second_upload_needs_no_encoder_and_outlives_the_first(tmp_path: Path) -> None:
     async with running(tmp_path) as site:
         first, files = await site.upload(clip("plain.mp4")), site.node.files
