@@ -8,11 +8,17 @@ from validator import RAW_BYTES_MAX
 NEARLY_FULL: Final = 0.9
 
 FULL_FIX: Final = "post less or with a shorter ttl, or restart that node with a higher limit"
-# The advice instead, on a node whose Redis messages live as long as all other records.
+# The advice instead, on a node that `lacks_redis_ttl`.
 REDIS_FULL_FIX: Final = "let Redis messages expire early with --redis-ttl 5m, post less, or raise the limit"
+_ADVISED_REDIS_TTL_MS: Final = 300_000
 
 # What can keep a file out: `--files-max`, the disk's reserve, or the number of files.
 FileLimit = Literal["quota", "disk", "count"]
+
+
+def lacks_redis_ttl(redis_life_ms: int | None, ttl_ms: int) -> bool:
+    """Return whether Redis messages live as long as other records, and longer than `REDIS_FULL_FIX` says."""
+    return redis_life_ms == ttl_ms and ttl_ms > _ADVISED_REDIS_TTL_MS
 
 
 def share_used(records: int, records_max: int, size: int, size_max: int) -> float:

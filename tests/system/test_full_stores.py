@@ -46,6 +46,14 @@ def test_the_advice_names_redis_ttl_where_it_is_missing(redis_ttl, is_advised):
         assert ("--redis-ttl 5m" in store.fix) == is_advised
 
 
+def test_the_status_advises_no_redis_ttl_that_would_not_shorten_a_life():
+    with cluster("--records-max", "50", "--ttl", "5m") as nodes:
+        pi = nodes.add("--redis", str(free_port())).wait_ready()
+        flood(pi, 100)
+        [warning] = [each for each in Client(pi.url).status().warnings if "its store is full" in each.found]
+        assert "--redis-ttl" not in warning.fix
+
+
 def test_a_small_node_is_named_by_the_others_and_warns_its_readers():
     with cluster() as nodes:
         nas, pi = nodes.add("--name", "nas"), nodes.add("--name", "pi", "--records-max", "50")
