@@ -53,7 +53,6 @@ class LimitsView(msgspec.Struct, frozen=True):
     """All limits of this node. Each name ends with its unit."""
 
     ttl_ms: int
-    redis_life_ms: int | None
     sync_interval_s: float
     future_ms_max: int
     id_bytes_max: int
@@ -80,6 +79,7 @@ class LimitsView(msgspec.Struct, frozen=True):
     media: dict[str, float]
     http: HttpLimits
     feeds: FeedLimits
+    redis_life_ms: int | None = None
 
 
 class NodeView(msgspec.Struct, frozen=True):
