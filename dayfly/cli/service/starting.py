@@ -1,6 +1,7 @@
 """Whether the node's service is starting. Any command that reaches no node asks, so the imports are light."""
 
 import contextlib
+import re
 
 from dayfly.cli.clock import now_ms
 from dayfly.cli.service.presence import running_pid, touch, touched_ms
@@ -14,6 +15,8 @@ START_S_MAX = 120.0
 
 STARTING = "the service is starting; its node answers when it has read its journal"
 WAIT_ADVICE = "To wait for that: dayfly service start"
+
+_LOOPBACK_URL = re.compile(r"://(127\.|\[::1\]|localhost[:/ ])")
 
 
 def service_nodes() -> list[LocalNode]:
@@ -36,6 +39,12 @@ def is_starting() -> bool:
 
 
 def without_second_start(message: str) -> str:
-    """Return an error's message. If the service is starting, that replaces the advice to start a node."""
-    cause, advice, _ = message.partition(START_ADVICE)
-    return f"{cause}\n{STARTING}\n{WAIT_ADVICE}" if advice and is_starting() else message
+    """Return an error's message. If the service is starting, that replaces the advice to start a node.
+
+    A message that names only nodes on other machines stays as it is.
+    """
+    causes, advice, _ = message.rpartition(START_ADVICE)
+    is_remote = "://" in causes and not _LOOPBACK_URL.search(causes)
+    if not advice or is_remote or not is_starting():
+        return message
+    return f"{causes.replace(START_ADVICE, '')}\n{STARTING}\n{WAIT_ADVICE}"
