@@ -128,6 +128,25 @@ def test_a_plot_says_what_it_leaves_out_and_claims_no_more(open_tab):
         tab.close()
 
 
+def test_a_note_stands_for_the_plot_while_only_one_value_has_the_newest_unit(open_tab):
+    with single() as node:
+        for name, raws in {"solar": ("900 W", "977 W", "3.4 kW"), "door": ("open", "shut")}.items():
+            for raw in raws:
+                node.ask("PUT", f"/v1/series/{name}", raw)
+        tab = open_tab(node)
+        page = tab.page
+        page.locator("#values li").scroll_into_view_if_needed()
+        expect(page.get_by_text("Not plotted: 2 values")).to_be_visible()
+        page.click("#values li")
+        expect(page.get_by_text("only one value is an unambiguous number in kW")).to_be_visible()
+        assert violations(tab) == []
+        with page.expect_response(re.compile("/v1/plots/door")):
+            page.goto(f"{node.url}/#name=door")
+        expect(page.locator("#history .current")).to_have_text("shut")
+        expect(page.locator("#history .not-plotted")).to_be_hidden()
+        tab.close()
+
+
 def test_the_dialog_begins_with_the_current_value_unless_it_was_deleted(node, open_tab):
     for raw in ("5 bar", "6 bar"):
         node.ask("POST", "/pump/pressure", raw)

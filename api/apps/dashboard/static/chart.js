@@ -21,7 +21,8 @@ export class Chart {
   /** @type {?import("./plot.js").Reading} */
   chosen = null;
   unit = "";
-  leftOut = make("p", "not-plotted warning");
+  /** It goes beside `element`, because it also explains why there is no plot. */
+  leftOut = element("p", { className: "not-plotted warning", hidden: true });
   highest = extremeButton();
   lowest = extremeButton();
   readout = make("p", "readout", HINT);
@@ -42,7 +43,7 @@ export class Chart {
     if (startAt) this.chosen = { time: startAt, value: NaN };
     this.pick = () => onPick(this.readings[this.#index()].time);
     this.area.addEventListener("click", this.pick);
-    const head = make("div", "extremes", this.leftOut, this.highest, this.lowest, this.readout);
+    const head = make("div", "extremes", this.highest, this.lowest, this.readout);
     this.element = make("div", "chart", head, this.valueAxis, this.area, this.timeAxis);
     this.element.hidden = true;
     this.valueAxis.ariaHidden = this.timeAxis.ariaHidden = "true";
@@ -55,6 +56,11 @@ export class Chart {
 
   /** @param {import("./plot.js").PlotView} plot */
   draw({ points, unit = "", left_out: leftOut = 0, more = false }) {
+    const isWhole = !leftOut && !more;
+    this.leftOut.hidden = isWhole || !points.length; // Nobody expects a plot of texts.
+    if (points.length === 1) put(this.leftOut, noPlotWords(unit));
+    else if (points.length)
+      put(this.leftOut, leftOutWords(leftOut, unit, more && clock(points[0].first_at, this.now())));
     this.element.hidden = points.length < 2;
     if (this.element.hidden) return;
     const low = Math.min(...points.map((point) => point.low));
@@ -65,9 +71,6 @@ export class Chart {
     this.valueAxis.replaceChildren(...ticks.map((tick) => make("span", "", withUnit(tick, unit))));
     this.grid.replaceChildren(...ticks.map(() => make("i", "")));
     this.#drawTimeAxis();
-    const isWhole = !leftOut && !more;
-    this.leftOut.hidden = isWhole;
-    put(this.leftOut, leftOutWords(leftOut, unit, more && clock(points[0].first_at, this.now())));
     this.#showExtreme(this.highest, isWhole ? "Highest" : "Highest plotted", high);
     this.#showExtreme(this.lowest, isWhole ? "Lowest" : "Lowest plotted", low);
     const { chosen } = this;
@@ -147,9 +150,15 @@ export class Chart {
   }
 }
 
+const unitWords = (unit) => (unit ? `in ${unit}` : "without a unit");
+
+function noPlotWords(unit) {
+  return `There is no plot, because only one value is an unambiguous number ${unitWords(unit)}.`;
+}
+
 /** Say what the plot lacks. `start` is the time of its first value, if the series has older ones. */
 function leftOutWords(leftOut, unit, start) {
-  const shown = `unambiguous numbers ${unit ? `in ${unit}` : "without a unit"}`;
+  const shown = `unambiguous numbers ${unitWords(unit)}`;
   return [
     leftOut &&
       `The plot leaves out ${plural(leftOut, "value")}, which may look like a gap. It shows only ${shown}.`,

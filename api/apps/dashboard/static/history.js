@@ -75,7 +75,8 @@ class NameHistory {
     );
     this.table = element("table", { tabIndex: -1, ariaLabel: "Values, newest first" }, head, this.rows);
     this.list = element("div", { hidden: true }, this.range, this.table, this.pager);
-    this.parts = [this.current, this.age, this.trouble, this.plotNote, this.chart.element, this.list];
+    const plot = [this.plotNote, this.chart.leftOut, this.chart.element];
+    this.parts = [this.current, this.age, this.trouble, ...plot, this.list];
     keepLoading(() => this.#loadCurrent(), closed, PAGE_PAUSE_FACTOR);
     keepLoading(() => hasSelection(this.rows) || this.#loadPage(), closed, PAGE_PAUSE_FACTOR);
     keepLoading(() => this.#loadPlot(), closed, PLOT_PAUSE_FACTOR);

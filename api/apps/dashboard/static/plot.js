@@ -115,13 +115,16 @@ export class Plot {
   constructor() {
     this.curve = new Curve();
     this.labels = ["high", "low", "first", "last"].map((name) => make("span", name));
+    /** It goes beside `element`, because it also explains why there is no plot. */
     this.leftOut = make("p", "not-plotted warning");
-    this.element = make("div", "plot", this.curve.element, ...this.labels, this.leftOut);
+    this.element = make("div", "plot", this.curve.element, ...this.labels);
     Object.assign(this.element, { role: "img", hidden: true });
   }
 
   /** @param {PlotView} plot */
   draw({ points, unit = "", left_out: leftOut = 0, more = false }, now) {
+    const lacks = [leftOut && plural(leftOut, "value"), more && "the oldest values"].filter(Boolean);
+    put(this.leftOut, lacks.length ? `Not plotted: ${lacks.join(", and ")}` : "");
     this.element.hidden = points.length < 2;
     if (this.element.hidden) return;
     const [low, high] = [
@@ -133,10 +136,7 @@ export class Plot {
     const time = (ms) => (last - first < 600_000 ? clock(ms, now) : clock(ms, now).slice(0, -":00".length));
     const texts = [withUnit(high, unit), withUnit(low, unit), time(first), time(last)];
     this.labels.forEach((label, at) => put(label, texts[at]));
-    const lacks = [leftOut && plural(leftOut, "value"), more && "the oldest values"].filter(Boolean);
-    put(this.leftOut, lacks.length ? `Not plotted: ${lacks.join(", and ")}` : "");
     this.element.classList.toggle("flat", high === low);
     this.element.ariaLabel = `${high === low ? "Always" : `${texts[1]} to`} ${texts[0]}, from ${texts[2]} to ${texts[3]}`;
-    if (lacks.length) this.element.ariaLabel += `. ${this.leftOut.textContent}`;
   }
 }

@@ -128,6 +128,7 @@ class Value {
       this.current,
       this.age,
       this.plot.element,
+      this.plot.leftOut,
     );
     this.element.dataset.name = name;
   }
@@ -179,8 +180,9 @@ class Value {
 
   #draw() {
     const { time_stamp, value, unit, count } = this.latest;
-    /** @type {import("./plot.js").Point[]} */
-    const points = count < 2 || unit !== this.plotted.unit ? [] : [...this.plotted.points];
+    /** @type {import("./plot.js").PlotView} */
+    const plotted = count < 2 || unit !== this.plotted.unit ? { points: [] } : this.plotted;
+    const points = [...plotted.points];
     const end = points.at(-1)?.time_stamp ?? Infinity;
     if (time_stamp > end) {
       // The panel does not see every value, so only the node's next plot can tell of a gap.
@@ -190,7 +192,7 @@ class Value {
       if (value > this.tail.high) Object.assign(this.tail, { high: value, high_at: time_stamp });
       points.push(this.tail);
     }
-    this.plot.draw({ ...this.plotted, points, unit }, this.node.now());
+    this.plot.draw({ ...plotted, points, unit }, this.node.now());
     this.drawnOn = new Date(this.node.now()).getDate();
   }
 }
