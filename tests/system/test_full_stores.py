@@ -26,13 +26,15 @@ def texts(node, prefix):
     return [record["raw"] for record in node.listing() if record["id"].startswith(prefix)]
 
 
-@pytest.mark.parametrize(("redis_ttl", "is_advised"), [("off", True), ("5m", False)])
-def test_the_advice_names_redis_ttl_where_it_is_missing(redis_ttl, is_advised):
+@pytest.mark.parametrize(
+    ("option", "is_advised"), [("--redis-ttl=off", True), ("--redis-ttl=5m", False), ("--ttl=5m", False)]
+)
+def test_the_advice_names_redis_ttl_where_it_is_missing(option, is_advised):
     def of_store(node):
         return [each for each in Client(node.url).status().warnings if "its store is full" in each.found]
 
     with cluster("--name", "pi", "--records-max", "50") as nodes:
-        pi = nodes.add("--redis", str(free_port()), "--redis-ttl", redis_ttl).wait_ready()
+        pi = nodes.add("--redis", str(free_port()), option).wait_ready()
         flood(pi, 100)
         wait_until(lambda: bool(of_store(pi)), "the store is full")
         [warning] = of_store(pi)
@@ -44,14 +46,6 @@ def test_the_advice_names_redis_ttl_where_it_is_missing(redis_ttl, is_advised):
             if each.check == "store"
         ]
         assert ("--redis-ttl 5m" in store.fix) == is_advised
-
-
-def test_the_status_advises_no_redis_ttl_that_would_not_shorten_a_life():
-    with cluster("--records-max", "50", "--ttl", "5m") as nodes:
-        pi = nodes.add("--redis", str(free_port())).wait_ready()
-        flood(pi, 100)
-        [warning] = [each for each in Client(pi.url).status().warnings if "its store is full" in each.found]
-        assert "--redis-ttl" not in warning.fix
 
 
 def test_a_small_node_is_named_by_the_others_and_warns_its_readers():
