@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -38,7 +39,31 @@ def node_js() -> tuple[str, ...]:
     return ("env", f"NODE_PATH={TOOLS / 'node_modules'}", "node", "-e")
 
 
+def go(source: str, *arguments: object) -> str:
+    """Compile and run a Go program that needs only the standard library. Return its output."""
+    need("go")
+    # Without cgo, the package `net` needs no C compiler.
+    command = ["env", "CGO_ENABLED=0", f"GOCACHE={TOOLS / 'go'}", "go", "run"]
+    return _run_source(command, "main.go", source, arguments)
+
+
+def java(source: str, *arguments: object) -> str:
+    """Like `go`, for a Java program whose first class has the method `main`."""
+    need("java", "javac")
+    return _run_source(["java", "-Dfile.encoding=UTF-8"], "Main.java", source, arguments)
+
+
+def _run_source(command: list[str], name: str, source: str, arguments: tuple[object, ...]) -> str:
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, name).write_text(source, encoding="utf-8")
+        return _output([*command, name, *arguments], Path(folder))
+
+
 def _last_line(command: list[object], cwd: Path | None) -> Any:
+    return json.loads(_output(command, cwd).splitlines()[-1])
+
+
+def _output(command: list[object], cwd: Path | None) -> str:
     done = subprocess.run([*map(str, command)], cwd=cwd, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stdout + done.stderr
-    return json.loads(done.stdout.splitlines()[-1])
+    return done.stdout
