@@ -8,6 +8,9 @@ The first `_urgent` changes of the queue are written at once. Those behind them 
 next write, which begins at most `DEFER_S_MAX` after the last commit. Only copies from peers are
 deferred, and only the kinds that `validator/special.py` lets wait. Any other change ends the deferral, and so
 do a full transaction, a client's post that repeats a deferred copy, and a clean stop.
+
+If an urgent change arrives while another is unsaved, there are several writers, and the thread pauses between
+commits so that they share them. A lone writer waits for each answer, so it never causes that pause.
 """
 
 import math
@@ -37,6 +40,9 @@ from validator import Record
 # The group commit interval. A transaction costs 150 µs of CPU besides the sync (measured). After a quiet
 # time, the next record is written at once.
 COMMIT_EVERY_S = 0.002
+
+# Several writers do not overlap in every commit, so they count as several for this many commits afterwards.
+SHARED_COMMITS = 5
 
 # A commit writes whole pages, at least 16 KB, however small its records are. That wears out an SD card.
 DEFER_S_MAX = 5.0
@@ -96,6 +102,7 @@ class JournalWriter:
         # (seq, row key, record); None deletes the row.
         self._queue = deque[tuple[int, bytes, Record | None]]()
         self._urgent = 0
+        self._shared_until = 0  # the thread pauses until `commits` has reached this
         self._deferred_s = 0.0  # when deferred changes are due
         self._queued_chars = 0
         self._queued_extended = set[bytes]()  # the keys of the queued records that have a label
@@ -182,6 +189,8 @@ class JournalWriter:
         """End the deferral of all that is queued."""
         with self._work:
             if self._urgent < len(self._queue):
+                if self._urgent:
+                    self._shared_until = self.commits + SHARED_COMMITS
                 self._urgent = len(self._queue)
                 self._work.notify()
 
@@ -264,10 +273,12 @@ class JournalWriter:
                         self._close_file()  # the next attempt opens the file again
                 self._begun_s = math.inf
                 self.on_change()
-                if self._error and is_last_try:
-                    return
-                pause_s = RETRY_S if self._error else begun_s + COMMIT_EVERY_S - time.monotonic()
-                self._closing.wait(max(pause_s, 0.0))
+                if self._error:
+                    if is_last_try:
+                        return
+                    self._closing.wait(RETRY_S)
+                elif self.commits < self._shared_until:
+                    self._closing.wait(max(begun_s + COMMIT_EVERY_S - time.monotonic(), 0.0))
         except BaseException as exc:
             self._begun_s, self._error = (
                 math.inf,
