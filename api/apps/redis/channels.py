@@ -120,14 +120,17 @@ class Subscriptions:
         copy._channels, copy._patterns = self._channels.copy(), self._patterns.copy()
         return copy
 
-    def heads(self, seq: int, id: str) -> Iterator[tuple[bytes, ...]]:
-        """Yield the Redis message, less its payload, for each subscription that matches the record."""
-        channel = id.rpartition("/")[0].encode()
-        if "/" in id and self._channels.get(channel, seq) < seq:
-            yield b"message", channel
+    def heads(self, prefix: str) -> Iterator[tuple[int, tuple[bytes, ...]]]:
+        """Yield the sequence number of each matching subscription, and its Redis message less the payload.
+
+        `prefix` is a record's id up to and including the last slash. Only patterns match an id without one.
+        """
+        channel = prefix[:-1].encode()
+        if prefix and channel in self._channels:
+            yield self._channels[channel], (b"message", channel)
         for pattern, after_seq in self._patterns.items():
-            if after_seq < seq and matches(pattern, channel):
-                yield b"pmessage", pattern, channel
+            if matches(pattern, channel):
+                yield after_seq, (b"pmessage", pattern, channel)
 
     def _tables(self, is_pattern: bool) -> tuple[dict[bytes, int], Counter[bytes]]:
         subscribers = self._subscribers

@@ -14,6 +14,9 @@ from validator.series import is_notice, is_planned
 # Base64 makes four characters of three bytes.
 BINARY_BYTES_MAX: Final = RAW_BYTES_MAX // 4 * 3
 
+# It begins with the end of the previous line, because a value such as a title can contain the same text.
+_BINARY_LINE = f"\ntype: {REDIS_BINARY}\n"
+
 
 def posted_of(channel: bytes, id: str, payload: bytes, ttl_s: int | None) -> PostedRecord | Problem:
     """Return the record for a `PUBLISH`, or why there is none. `id` is the part after the channel."""
@@ -33,10 +36,10 @@ def posted_of(channel: bytes, id: str, payload: bytes, ttl_s: int | None) -> Pos
 
 def payload_of(record: Record) -> bytes | str:
     """Return what a subscriber gets: the bytes that were published, or else the record's text."""
-    if REDIS_BINARY in record.label and record.attributes.get("type") == REDIS_BINARY:
-        with suppress(ValueError):  # A client of HTTP can give any text this type.
-            return b64decode(record.raw, validate=True)
-    return record.raw
+    try:
+        return b64decode(record.raw, validate=True) if _BINARY_LINE in f"\n{record.label}" else record.raw
+    except ValueError:  # A client of HTTP can give any text this type.
+        return record.raw
 
 
 def replay_before_ms(started: Now, now: Now) -> int:

@@ -24,6 +24,11 @@ Words = list[bytes]
 Value = bytes | str | int
 
 _LENGTH = re.compile(rb"[*$]([0-9]{1,9})")
+# A `PUBLISH` up to its payload. The groups are its name, the channel's length, the channel, and the
+# payload's length.
+_PUBLISH = re.compile(
+    rb"\*3\r\n\$7\r\n((?i:PUBLISH))\r\n\$([0-9]{1,3})\r\n([^\r]{0,999})\r\n\$([0-9]{1,9})\r\n"
+)
 _HTTP_REQUEST = re.compile(rb"\S+ \S+ HTTP/\S*")
 # A quote may open within a word, and must close at its end.
 _WORD = re.compile(rb"""([^\s"']*+)(?:"((?>\\.|[^"\\])*+)"|'((?>\\'|[^'])*+)')?(?:\s+|\Z)""")
@@ -62,6 +67,8 @@ class CommandReader:
     def next_command(self) -> Words | None:
         """Return the next command, `[]` for an empty line, or None if incomplete. Raises RespError."""
         if not self._words_left:
+            if words := self._whole_publish():
+                return words
             line = self._line()
             if line is None or not line.startswith(b"*"):
                 return None if line is None else _parse_inline(line)
@@ -73,6 +80,19 @@ class CommandReader:
         words = [joined[start:end] for start, end in pairwise(self._word_ends)]
         del self._words[:], self._word_ends[1:]
         return words
+
+    def _whole_publish(self) -> Words | None:
+        """Take a valid `PUBLISH` that has arrived whole. This is only a shortcut, which reports no errors."""
+        if not (head := _PUBLISH.match(self._buffer)):
+            return None
+        name, channel_length, channel, payload_length = head.groups()
+        end = head.end() + int(payload_length)
+        is_whole = len(channel) == int(channel_length) and self._buffer.startswith(b"\r\n", end)
+        if not is_whole or end > COMMAND_BYTES_MAX:
+            return None
+        payload = bytes(self._buffer[head.end() : end])
+        del self._buffer[: end + 2]
+        return [name, channel, payload]
 
     def _read_word(self) -> bool:
         if self._length is None:
@@ -145,6 +165,11 @@ def push(items: Sequence[Value | None], protocol: int) -> bytes:
     """Encode a message or the confirmation of a subscription. RESP3 has its own frame and its own null."""
     mark, null = (b">", b"_\r\n") if protocol == 3 else (b"*", b"$-1\r\n")
     return b"%b%d\r\n%b" % (mark, len(items), b"".join([null if i is None else value(i) for i in items]))
+
+
+def push_head(items: Sequence[Value], protocol: int) -> bytes:
+    """Encode a message up to its last item, the payload. Append the `value` of that."""
+    return push([*items, b""], protocol).removesuffix(value(b""))
 
 
 def error(text: str, kind: str = "ERR") -> bytes:

@@ -13,7 +13,7 @@ from api.access.rates import is_own_machine
 from api.access.unencrypted import CAME_PLAIN
 from api.apps.redis.channels import SubscriberCounts
 from api.apps.redis.resp import COMMAND_BYTES_MAX, CommandReader, RespError, Words, error
-from api.apps.redis.session import RedisSession
+from api.apps.redis.session import TURN_S, RedisSession
 from api.errors import Problem, unreadable
 from api.feeds.hub import Feeds, Reader
 from api.http.connection import RECEIVE_BYTES_MAX, WRITE_BYTES
@@ -25,6 +25,7 @@ from api.http.tls import begins_with_tls
 from api.publish import SLICE_LINES
 from cluster.address import unmapped
 from cluster.system import tune
+from node.apps.time_slices import TimeSlices
 from node.core import StoreUnreadable
 
 # The time to log in, if both reading and posting need credentials. After that, a client may idle forever.
@@ -127,9 +128,10 @@ class _Connection:
         while not session.ended and (commands := await self._receive()):
             followed = session.reader
             async with self._send_lock, aclosing(session.answers(commands)) as answers:
+                slices = TimeSlices(TURN_S)
                 async for answer in answers:
                     await self._write(answer)
-                    await trio.lowlevel.checkpoint()
+                    await slices.checkpoint()
                 await self._flush()
             if session.reader is not None and followed is None:
                 nursery.start_soon(self._follow, session.reader)

@@ -13,11 +13,23 @@ from api.access.grant import Grant
 from api.access.rules import Access
 from api.apps.redis.channels import SubscriberCounts, Subscriptions, matches, prefix_of
 from api.apps.redis.messages import is_replay, payload_of, posted_of, replay_before_ms
-from api.apps.redis.resp import COMMAND_BYTES_MAX, OK, RespError, Value, Words, array, error, push, value
+from api.apps.redis.resp import (
+    COMMAND_BYTES_MAX,
+    OK,
+    RespError,
+    Value,
+    Words,
+    array,
+    error,
+    push,
+    push_head,
+    value,
+)
 from api.errors import Problem
 from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES
 from api.feeds.hub import Feeds, Reader
 from api.publish import Publisher, ReceiptView
+from node.apps.time_slices import TimeSlices
 from node.names.new_id import new_ids
 from node.version import VERSION
 from validator import ID_BYTES_MAX
@@ -29,8 +41,8 @@ REDIS_VERSION: Final = "6.2.0"
 # The command size for clients without write access, so that they cannot use up the node's memory.
 READER_BYTES_MAX: Final = 32 * 1024
 
-# Pattern matching can be slow, so it yields to other tasks after this long.
-MATCH_SLICE_S: Final = 0.002
+# A connection lets other tasks run after this long. It is short, because many can be busy at once.
+TURN_S: Final = 0.002
 
 _INFO = f"redis_version:{REDIS_VERSION}\r\ndayfly_version:{VERSION}\r\nloading:0\r\nrole:master\r\n"
 # As in Redis, the reply to these follows every message that was published before.
@@ -293,12 +305,11 @@ class RedisSession:
         )
 
     async def _receivers(self, channels: set[bytes]) -> Counter[bytes]:
-        counts = Counter[bytes]()
+        counts, slices = Counter[bytes](), TimeSlices(TURN_S)
         for channel in channels:
             if len(channel) <= ID_BYTES_MAX:  # a longer one is refused, and would be slow to match
                 counts[channel] = self._subscribers.receivers(channel)
-            if self._subscribers.patterns:
-                await trio.lowlevel.checkpoint()
+            await slices.checkpoint()
         return counts
 
     def _subscribe(self, kind: bytes, names: Words) -> bytes:
@@ -346,28 +357,36 @@ class RedisSession:
         return self._messages(self._subscriptions, self._feeds.node.store_statistics().seq)
 
     def _messages(self, subscriptions: Subscriptions, last_seq: int) -> tuple[int, Iterator[bytes]]:
-        node, size, end_s = self._feeds.node, 0, trio.current_time() + MATCH_SLICE_S
+        node, size, end_s = self._feeds.node, 0, trio.current_time() + TURN_S
         # Each chunk costs a lookup per prefix, which pays off only if the chunk has more records than that.
         watched = subscriptions.watch.prefixes if subscriptions.watch else {}
         prefixes = tuple(watched) if len(watched) < min(last_seq - self._seq, CHUNK_RECORDS) else ()
         before_ms = replay_before_ms(node.started, node.now()) if self._started_empty else 0
         arrived = node.arrivals(self._seq, CHUNK_RECORDS, prefix=prefixes, bytes_max=FEED_CHUNK_BYTES)
         arrived = [each for each in arrived if each[0] <= last_seq]
-        found: list[tuple[Value, ...]] = []
         if not arrived:  # the rest has expired, or is of other topics
             self._seq = last_seq
+        found: list[tuple[bytes, Value]] = []
+        heads: dict[str, list[tuple[int, bytes]]] = {}  # A burst has few channels, so each is matched once.
+        reads_all, is_late = self._grant.reads_everything, False
         for self._seq, record in arrived:
-            if record is not None and is_readable(record, self._grant.read):
-                heads = list(subscriptions.heads(self._seq, record.id))
-                if heads and not is_replay(record, before_ms):
-                    payload = payload_of(record)
-                    found += [(*head, payload) for head in heads]
-                    size += len(payload) * len(heads)
-            if size >= FEED_CHUNK_BYTES or trio.current_time() > end_s:
+            if record is None or not (reads_all or is_readable(record, self._grant.read)):
+                continue
+            prefix = record.id[: record.id.rfind("/") + 1]
+            if prefix not in heads:
+                heads[prefix] = [(n, push_head(h, self._protocol)) for n, h in subscriptions.heads(prefix)]
+                is_late = trio.current_time() > end_s  # Only pattern matching can be slow.
+            if heads[prefix] and not is_replay(record, before_ms):
+                payload = payload_of(record)
+                for after_seq, head in heads[prefix]:
+                    if after_seq < self._seq:
+                        found.append((head, payload))
+                        size += len(payload)
+            if is_late or size >= FEED_CHUNK_BYTES:
                 break
         if self.reader is not None:
             self.reader.count_sent(len(found))
-        return size, (self._push(*message) for message in found)
+        return size, (head + value(payload) for head, payload in found)
 
     def _push(self, *items: Value | None) -> bytes:
         return push(items, self._protocol)

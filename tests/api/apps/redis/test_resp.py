@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from api.apps.redis.channels import matches
-from api.apps.redis.resp import CommandReader, RespError, Words, array
+from api.apps.redis.resp import COMMAND_BYTES_MAX, CommandReader, RespError, Words, array
 from tests.mutations import mutate
 
 SAMPLES = [
@@ -65,6 +65,33 @@ def test_damaged_input_gives_the_same_result_wherever_it_is_split(count: int) ->
         data = mutate(rng, SAMPLES)
         place = rng.randrange(len(data) + 1)
         assert read(data) == read(data[:place], data[place:])
+
+
+def test_a_publish_is_read_alike_whole_and_split_at_any_byte(monkeypatch) -> None:
+    """The reference is the parser without its shortcut. Channels and payloads look like protocol."""
+    rng = Random(1)
+    parts = [b"", b"a", b"\r", b"\n", b"\r\n", b"$1\r\n", b"\xff", array(["PUBLISH", "a", "b"])]
+
+    def publish() -> bytes:
+        channel, payload = (b"".join(rng.choices(parts, k=rng.randrange(3))) for _ in range(2))
+        return array([rng.choice(["PUBLISH", "publish", "PUBLISh", "PUBLISHX"]), channel, payload])
+
+    streams = [publish() + rng.choice(SAMPLES) + publish() for _ in range(40)]
+    streams += [mutate(rng, [publish() + publish()])[:200] for _ in range(200)]
+    streams += [
+        b"*3\r\n$7\r\nPUBLISH\r\n$%d\r\nab\r\n$%d\r\ncd\r\n" % (m, n) for m in range(4) for n in range(4)
+    ]
+    with monkeypatch.context() as patch:
+        patch.setattr(CommandReader, "_whole_publish", lambda self: None)
+        expected = [read(data) for data in streams]
+    for data, found in zip(streams, expected, strict=True):
+        assert all(read(data[:place], data[place:]) == found for place in range(len(data))), data
+
+
+def test_a_publish_that_arrives_whole_has_the_same_limit() -> None:
+    words = [b"PUBLISH", b"a", b"x" * (COMMAND_BYTES_MAX - 8)]
+    assert read(array(words)) == [words]
+    assert read(array([*words[:2], words[2] + b"x"]))[0].startswith("too-large")
 
 
 @pytest.mark.parametrize(

@@ -88,6 +88,27 @@ async def test_only_the_ports_own_type_is_decoded():
     assert payloads(session) == [b"\xff\0\1", b"/wAB", b"/wAB", b"no-base64", "ü".encode()]
 
 
+async def test_a_title_that_ends_like_the_line_of_the_type_decodes_nothing():
+    node = make_node()
+    session = await subscriber(Feeds(node), b"a")
+    line = "type: application/octet-stream;redis;base64"
+    titles = [line, f"the {line}"]
+    node.submit_many([PostedRecord("/wAB", f"a/{n}", None, {"title": t}) for n, t in enumerate(titles)])
+    assert payloads(session) == [b"/wAB", b"/wAB"]
+
+
+async def test_each_subscription_gets_its_own_part_of_a_burst():
+    """The id `/x` is on the empty channel, and `x` is on none, though a pattern matches it."""
+    node = make_node()
+    session = await subscriber(Feeds(node), b"", b"a")
+    for id in ("x1", "/x2", "a/x3", "b/x4"):
+        post(node, id, id)
+    await ask(session, b"PSUBSCRIBE", b"*")
+    for id in ("/x5", "x6", "a/x7", "b/x8"):
+        post(node, id, id)
+    assert payloads(session) == b"/x2 a/x3 /x5 /x5 x6 a/x7 a/x7 b/x8".split()
+
+
 @pytest.mark.parametrize(("setting", "life_s"), [("off", 86_400), ("5m", 300), ("24h", 86_400)])
 async def test_redis_ttl_shortens_only_the_life_of_the_ports_messages(setting, life_s):
     node = make_node(redis_ttl=setting)
