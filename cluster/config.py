@@ -42,6 +42,7 @@ class ClusterConfig:
         file_rate: the upload limit for chunks, in bytes a second.
         public_url: this node as clients see it, if the user has said so.
         access: what peers are told about who may use this node.
+        forget_on_stop: whether the other nodes should forget this one after its goodbye.
     """
 
     cluster: str
@@ -59,3 +60,4 @@ class ClusterConfig:
     public_url: str = ""
     access: NodeAccess = field(default_factory=NodeAccess)
     compresses: bool = True
+    forget_on_stop: bool = False

@@ -41,6 +41,7 @@ from cluster.protocol.codec import FrameError, batches
 from cluster.protocol.compatibility import incompatible, protocol_needed
 from cluster.protocol.engine_io import Effect, Input, Now
 from cluster.protocol.messages import (
+    FORGET_ON_STOP_FEATURE,
     LINKS_FEATURE,
     LOOPBACK_FEATURE,
     PAGES_AHEAD_FEATURE,
@@ -482,6 +483,8 @@ class ClusterService:
         self.data_connections.link_down(link.peer)
         self._link_log.write("peer down", link, reason=reason)
         self._bus.publish(PeerDown(link.peer.hex(), link.hello.name, reason))
+        if reason == LEAVING and not self.is_leaving and FORGET_ON_STOP_FEATURE in link.hello.features:
+            self.on_forget(link.address)
 
     # --- tasks that wait --------------------------------------------------------------------------------
 
@@ -590,6 +593,8 @@ class ClusterService:
             features.append(ZLIB_FEATURE)
         if self._config.engine.waits_if_refused and not self.ready:
             features.append(STARTING_FEATURE)
+        if self._config.forget_on_stop:
+            features.append(FORGET_ON_STOP_FEATURE)
         return Hello(
             protocol_min=protocol_needed(self._replica),
             protocol_max=PROTOCOL_MAX,

@@ -612,4 +612,5 @@ class Core(StoreReplica):
             public_url=c.public_url,
             access=c.access,
             compresses=c.compression != "off",
+            forget_on_stop=c.forget_on_stop,
         )

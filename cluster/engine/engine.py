@@ -305,6 +305,10 @@ class Engine:
 
     def _follow_liveness(self, now: Now) -> None:
         self.liveness.follow_graph(now.s)
+        if nodes := self.members.left_for_good:
+            for node in nodes:
+                self.roster.departed.pop(node, None)
+            self._candidates.forget(nodes)
         self._members_followed = self.members.version
 
     def _follow_registry(self, now: Now) -> list[Effect]:
@@ -438,6 +442,7 @@ class Engine:
     def _link_down(self, event: io.LinkDown, now: Now) -> list[Effect]:
         if event.peer not in self._peers:
             return []
+        features = self.membership.peers[event.peer].hello.features
         self.membership.link_down(event.peer, event.reason, now)
         self._old_peers.pop(event.peer, None)
         self.roster.link_down(event.peer, event.reason, now.s, stopped=event.stopped)
@@ -445,6 +450,8 @@ class Engine:
         # The links of a node that stops end with its own goodbye, which is no news about the peer.
         is_goodbye = event.stopped and not self._suspicions.is_leaving
         self._link_state.link_down(event.peer, stopped=is_goodbye)
+        if is_goodbye and m.FORGET_ON_STOP_FEATURE in features:
+            self._link_state.forget([event.peer])  # for earlier releases, and nodes that were never its peer
         self.unsent.link_down()
         self.full_stores.link_down(event.peer)
         self.tokens.link_down(event.peer)

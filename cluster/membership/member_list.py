@@ -31,6 +31,7 @@ from cluster.protocol.fields import Text
 from cluster.protocol.items import Items
 from cluster.protocol.messages import (
     ALIVE,
+    FORGET_ON_STOP_FEATURE,
     NODE_ID_BYTES,
     STOPPED,
     SUSPECTED,
@@ -75,6 +76,7 @@ class _Fact(msgspec.Struct, frozen=True, omit_defaults=True):
     life_s: Annotated[float, Meta(ge=0, le=86_400)]
     access: int = 0  # see `Hello.access`
     version: int = msgspec.field(default=1, name="v")
+    forget_on_stop: bool = False
 
 
 @dataclass(slots=True)
@@ -101,6 +103,7 @@ class MemberList:
         self._ids: list[bytes] = []  # the ids of the nodes on the list, sorted
         self._gone: dict[bytes, MemberView] = {}  # stopped or lost, the earliest first
         self._not_refuting: set[bytes] = set()  # the listed nodes of earlier releases
+        self.left_for_good: set[bytes] = set()  # stopped with `--forget-on-stop`; while their facts are kept
         self.version = 0  # rises when a node is listed or unlisted, or turns out to have stopped
         self.is_displaced = False  # until this node's next fact
         self._self: Hello | None = None
@@ -206,6 +209,7 @@ class MemberList:
             0.0 if leaving else period_s * FACT_TTL_PERIODS,
             self._self.access,
             _REFUTING,
+            FORGET_ON_STOP_FEATURE in self._self.features,
         )
         raw = msgspec.json.encode(fact).decode()
         record = Record.of(_PREFIX + self.node_id.hex(), raw, "", self._stamp_ms(now))
@@ -316,6 +320,7 @@ class MemberList:
         view.state = STOPPED
         view.kept_s = max(view.kept_s, now_s + VERDICT_KEPT_S)
         self._end(view)
+        self._note_goodbye(view)
         self.version += 1
         return True
 
@@ -327,6 +332,12 @@ class MemberList:
             if is_called(key, view.node_id.hex(), view.fact.name, view.address):
                 view.dismissed = True
                 self._gone.pop(view.node_id, None)
+
+    def _note_goodbye(self, view: MemberView) -> None:
+        """Stop counting a member as `gone` if it has stopped with `--forget-on-stop`."""
+        if view.fact.forget_on_stop and self.has_stopped(view.node_id):
+            self._gone.pop(view.node_id, None)
+            self.left_for_good.add(view.node_id)
 
     def _note_gone(self, view: MemberView) -> None:
         back = any(m is not view and m.fact.name == view.fact.name for m in self.living())
@@ -387,6 +398,7 @@ class MemberList:
             self._at[fact.address] = node_id
         elif not outdated:
             self._note_gone(view)
+        self._note_goodbye(view)
 
     def _end(self, view: MemberView) -> None:
         """Unlist a node that is gone."""
@@ -404,6 +416,7 @@ class MemberList:
 
     def _forget(self, node_id: bytes) -> None:
         self._unlist(node_id)
+        self.left_for_good.discard(node_id)
         view = self._known.pop(node_id, None)
         if view is not None:
             del self._by_digest[view.record.digest]

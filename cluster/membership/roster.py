@@ -15,7 +15,7 @@ from cluster.membership.peers import Peer
 from cluster.membership.topology import ENTRIES_MAX, Topology
 from cluster.protocol.codec import split_node_ids
 from cluster.protocol.engine_io import LINK_REPLACED
-from cluster.protocol.messages import LOOPBACK_FEATURE, Profile
+from cluster.protocol.messages import FORGET_ON_STOP_FEATURE, LOOPBACK_FEATURE, Profile
 
 # A node that is cut off loses the whole graph at once, and would no longer dial a peer that it dropped here.
 DEPARTED_MAX = ENTRIES_MAX
@@ -44,6 +44,7 @@ class KnownNode:
     reason: str = ""  # why its last link ended
     behind: bytes = b""  # if it has left and was never a peer: the relay on its path that left with it
     is_lone: bool = False  # with `behind`: whether it was linked only with former peers of this node
+    forget_on_stop: bool = False  # known only if it was a peer
 
     @property
     def marks(self) -> set[str]:
@@ -140,6 +141,7 @@ class Roster:
         known.via = "" if peer else self.present[parent].profile.name  # parents come first in `reached`
         if peer:
             known.address, known.reason = peer.address, ""
+            known.forget_on_stop = FORGET_ON_STOP_FEATURE in peer.hello.features
 
     def _drop_departed(self, now_s: float) -> list[bytes]:
         entries = [self._topology.entries[i] for i in self._topology.connected]
@@ -150,7 +152,11 @@ class Roster:
         arrivals_s = {mark: known.arrived_s for known in by_arrival for mark in known.marks}
         for node, known in self.departed.items():
             known.stopped |= node in stopped
-            if node in forgotten or _has_restarted(known, arrivals_s):
+            if (
+                node in forgotten
+                or (known.stopped and known.forget_on_stop)
+                or _has_restarted(known, arrivals_s)
+            ):
                 dropped.append(node)
         for node in dropped:
             self.departed.pop(node, None)

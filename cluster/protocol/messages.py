@@ -39,6 +39,8 @@ ZLIB_FEATURE = "zlib"
 STARTING_FEATURE = "starting"
 # In `Hello.features`: if the peer has this too, fingerprints leave out records stamped after their window.
 SETTLED_FEATURE = "settled"
+# In `Hello.features`: the sender has `--forget-on-stop`, so it is not missed after its goodbye.
+FORGET_ON_STOP_FEATURE = "forget-on-stop"
 
 # The origin of records that nobody pushes along a tree. Unlike all other origins, it is false.
 NO_ORIGIN = b""

@@ -15,7 +15,7 @@ from cluster.membership.member_list import (
     MemberOverlay,
 )
 from cluster.protocol.engine_io import Now
-from cluster.protocol.messages import Hello, Member, WireRecord
+from cluster.protocol.messages import FORGET_ON_STOP_FEATURE, Hello, Member, WireRecord
 from cluster.protocol.replica import Admitted
 from tests.cluster.links.fakes import FakeReplica, record
 from validator import FUTURE_MS_MAX
@@ -291,3 +291,25 @@ def test_a_displaced_node_answers_each_rival_once_with_a_later_fact() -> None:
     assert listed(ours) == ["n3"]
     admit(new, 2.0, fact(old, 12.0))
     assert not new.is_displaced
+
+
+@pytest.mark.parametrize("forget_on_stop", [False, True])
+@pytest.mark.parametrize("news", ["goodbye", "last fact", "suspicion", "suspicion, goodbye"])
+def test_forget_on_stop_applies_only_after_a_clean_stop(news, forget_on_stop):
+    ours, theirs = members(), MemberList(node(2))
+    features = [FORGET_ON_STOP_FEATURE] if forget_on_stop else []
+    theirs.met(Hello(1, 1, features, node(2), 0, "c", "n2", 7946, "", "r", 0, 0), "10.0.0.2")
+    ours.admit([fact(theirs, 0)], now(0), Admitted())
+
+    if "suspicion" in news:
+        ours.suspect(node(2), 1, wait_s=0)
+    if "goodbye" in news:
+        ours.stop(node(2), 1)
+    if "last fact" in news:
+        ours.admit([fact(theirs, 1, leaving=True)], now(1), Admitted())
+
+    is_forgotten = forget_on_stop and news != "suspicion"
+    assert ours.left_for_good == ({node(2)} if is_forgotten else set())
+    ours.expire(3600)
+    assert ours.gone == ([] if is_forgotten else ["n2"])
+    assert not ours.left_for_good
