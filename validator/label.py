@@ -27,7 +27,8 @@ TTL_S_MIN: Final = 10
 _NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 # Forbidden in ids and labels.
 CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
-_TTL = re.compile(r"(?:^|\n)ttl: ([1-9][0-9]{0,8})\n")
+# A pattern that begins with a literal is found much faster. The lookbehind requires the start of a line.
+_TTL = re.compile(r"ttl: (?<![^\n]ttl: )([1-9][0-9]{0,8})\n")
 
 
 class LabelError(ValueError):

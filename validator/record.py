@@ -112,7 +112,8 @@ class ExtendedRecord(Record, frozen=True, gc=False):
 
     @property
     def time_stamp(self) -> int:
-        return super().time_stamp + self.cut_ms
+        key_ms: int = _TIME.unpack_from(self.key)[0]  # `super()` would double the time
+        return key_ms + self.cut_ms
 
     @property
     def size_bytes(self) -> int:

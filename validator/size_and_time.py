@@ -59,11 +59,12 @@ class SizeLimits:
         return self._all_plain(records) or all(self.check(record, wall_ms) is ACCEPT for record in records)
 
     def _all_plain(self, records: Sequence[Record]) -> bool:
-        """Return whether all records are valid ASCII records without attributes.
+        """Return whether all records are valid and of the usual kind. Each label is checked only once.
 
-        False means: run the full check.
+        False means: run the full check, as for a tombstone, an id beyond ASCII or a long text beyond it.
         """
         id_bytes_max, raw_bytes_max = self.id_bytes_max, self.raw_bytes_max
+        labels: set[str] = set()
         for record in records:
             id, raw, signature = record.id, record.raw, record.signature
             if not (
@@ -72,12 +73,13 @@ class SizeLimits:
                 and 0 < len(signature) <= SIGNATURE_BYTES_MAX
                 and id.isascii()
                 and id.isprintable()
-                and raw.isascii()
+                and (raw.isascii() or 4 * len(raw) <= raw_bytes_max)  # UTF-8 has up to 4 bytes a character
                 and signature.isascii()
-                and type(record) is Record
             ):
                 return False
-        return True
+            if record.label:
+                labels.add(record.label)
+        return not any(map(label_error, labels))
 
 
 @dataclass(frozen=True, slots=True)

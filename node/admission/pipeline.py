@@ -366,6 +366,8 @@ class Admission:
         """Build the records, adding missing ids and signatures. Only a tombstone may have no text."""
         made: list[Record | Submission] = []
         newest_in_batch: dict[str, int] = {}
+        # A batch usually repeats its labels. A lasting cache would keep the title of a retracted record.
+        labels: dict[tuple[object, ...], str | Verdict] = {}
         for posted, own_ms in zip(posts, stamps, strict=True):
             time_stamp = own_ms
             id, raw, signature, label = posted.id, posted.raw, posted.signature, ""
@@ -381,7 +383,9 @@ class Admission:
                 made.append(self.refuse(_forbidden(id, raw)))
                 continue
             if posted.attributes is not None or posted.ttl is not None:
-                written = self._label(posted)
+                given = (posted.ttl, signature is None, *(posted.attributes or {}).items())
+                if (written := labels.get(given)) is None:
+                    written = labels[given] = self._label(posted)
                 if isinstance(written, Verdict):
                     made.append(self.refuse(written))
                     continue

@@ -1,12 +1,15 @@
 """Test labels: the text that they become, what is refused, and what they change in a record."""
 
+import re
+from random import Random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from validator import LABEL_BYTES_MAX, LABEL_NAMES, LabelError, Record, read_label, sign, write_label
 from validator.hmac_sha256 import HmacSignature
-from validator.label import label_error
+from validator.label import label_error, label_ttl_ms
 
 T0 = 1_700_000_000_000
 DAY_MS = 86_400_000
@@ -56,6 +59,16 @@ def test_a_label_can_be_read_back(attributes: dict[str, str]) -> None:
     label = write_label(attributes)
     assert read_label(label) == attributes
     assert not label or label_error(label) == ""
+
+
+def test_a_ttl_is_read_only_from_its_own_line() -> None:
+    """The pattern is that of 0.11.0. Releases that disagreed on a TTL would disagree on a record's key."""
+    released, rng = re.compile(r"(?:^|\n)ttl: ([1-9][0-9]{0,8})\n"), Random(0)
+    parts = ["ttl: ", "ttl: 60\n", "ttl: 700\n", "title: ", "set ", "t", "0", "9", "\n", "\r", "\u2028"]
+    for _ in range(5_000):
+        label = "".join(rng.choices(parts, k=rng.randrange(6)))
+        found = released.search(label)
+        assert label_ttl_ms(label) == (found and int(found[1]) * 1000), label
 
 
 @pytest.mark.parametrize(

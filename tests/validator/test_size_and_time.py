@@ -1,5 +1,7 @@
 """Test the limits for sizes, characters and time stamps, each exactly at the limit and just beyond it."""
 
+from random import Random
+
 import pytest
 
 from validator import (
@@ -79,6 +81,21 @@ def test_an_id_may_hold_any_other_character(id: str) -> None:
 def test_a_raw_may_hold_any_character() -> None:
     """Only ids appear in logs and tables, so the raw text may hold any character."""
     assert sized(raw="\x00\r\n\x1b[0m\u2028") == ""
+
+
+def test_the_quick_check_of_a_batch_agrees_with_the_full_one(monkeypatch) -> None:
+    rng, limits = Random(0), SizeLimits(id_bytes_max=4, raw_bytes_max=8)
+    ids = ["a"] * 20 + ["", "é", "a\t", "\x85", "ééé"]
+    raws = ["b"] * 20 + ["", "", "🦋" * 2, "🦋" * 3, "é" * 4, "é" * 5]
+    labels = ["", "ttl: 60\n", "title: ttl: 5\n"] * 6 + ["ttl: 5\n", "title: a\ntitle: b\n", "title: a"]
+    batches = [
+        [Record.of(rng.choice(ids), rng.choice(raws), "s", T0, rng.choice(labels)) for _ in range(3)]
+        for _ in range(2_000)
+    ]
+    found = [limits.all_pass(batch, T0) for batch in batches]
+    monkeypatch.setattr(SizeLimits, "_all_plain", lambda self, records: False)
+    assert found == [all(limits.check(record, T0) is ACCEPT for record in batch) for batch in batches]
+    assert set(found) == {True, False}
 
 
 def test_a_size_reason_names_the_limit_and_not_the_value() -> None:

@@ -3,6 +3,7 @@
 from contextlib import closing
 from itertools import pairwise
 from pathlib import Path
+from random import Random
 from types import SimpleNamespace
 
 import pytest
@@ -73,6 +74,29 @@ def test_a_custom_validator_cannot_accept_what_the_chain_refuses() -> None:
     forged = Record.of("a", "hello", sign("other"), T0)
     assert admission.submit(forged.id, forged.raw, forged.signature, T0).result is PostResult.REFUSED
     assert admission.admit([wire(forged)], PEER, T0).stored == []
+
+
+def test_a_batch_that_repeats_labels_gets_the_answers_of_single_posts() -> None:
+    """Values look like other lines. The cluster's own TTL stays in a label only if that is signed."""
+    rng = Random(0)
+    values = ["60", "ttl: 60", "set ttl: 60", "a\nttl: 60", "a\ntitle: b", "", "é", "\ud800"]
+    posts = [
+        PostedRecord(
+            "text",
+            f"a/{n}",
+            rng.choice([None, sign("text")]),
+            {name: rng.choice(values) for name in rng.sample(["title", "tags", "ttl"], rng.randrange(3))},
+            rng.choice([None, None, 60, "60", "5s", TTL_MS // 1000]),
+        )
+        for n in range(900)
+    ]
+    single = Replica().admission
+    expected = [single.submit_many([posted], T0)[0] for posted in posts]
+    found = Replica().admission.submit_many(posts, T0)
+    assert {each.result for each in expected} == {PostResult.STORED, PostResult.REFUSED}
+    assert [(each.verdict, each.record and (each.record.label, each.record.cut_ms)) for each in found] == [
+        (each.verdict, each.record and (each.record.label, each.record.cut_ms)) for each in expected
+    ]
 
 
 def test_a_batch_is_handled_record_by_record_in_order() -> None:
