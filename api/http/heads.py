@@ -104,7 +104,9 @@ def is_websocket(request: h11.Request, headers: Headers) -> bool:
 
 
 def _is_valid_handshake(request: h11.Request, headers: Headers, values: dict[bytes, bytes]) -> bool:
-    if b"content-length" in values or b"transfer-encoding" in values or request.http_version == b"1.0":
+    # Java 11 and 17 send `Content-Length: 0`, and a program cannot prevent that (JDK-8283544).
+    has_body = int(values.get(b"content-length", 0)) > 0 or b"transfer-encoding" in values
+    if has_body or request.http_version == b"1.0":
         return False
     if b"sec-websocket-key" not in values or values.get(b"sec-websocket-version") != b"13":
         return False

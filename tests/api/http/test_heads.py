@@ -101,7 +101,7 @@ def test_a_body_of_two_lengths_is_400(data: bytes) -> None:
         (b"Version: 13", b"Version: 12"),
         (b"Sec-WebSocket-Version: 13\r\n", b""),
         (b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n", b""),
-        (b"Host: 127.0.0.1\r\n", b"Host: 127.0.0.1\r\nContent-Length: 0\r\n"),
+        (b"Host: 127.0.0.1\r\n", b"Host: 127.0.0.1\r\nContent-Length: 1\r\n"),
         (b"Host: 127.0.0.1\r\n", b"Host: 127.0.0.1\r\nTransfer-Encoding: chunked\r\n"),
         (b"Host: 127.0.0.1\r\n", b"Host: 127.0.0.1\r\nSec-WebSocket-Protocol: \xe2\r\n"),
         (b"Host: 127.0.0.1\r\n", b"Host: 127.0.0.1\r\nSec-WebSocket-Extensions: permessage\xe2-deflate\r\n"),
@@ -115,6 +115,10 @@ def test_a_handshake_no_browser_sends_is_400(change: tuple[bytes, bytes]) -> Non
     assert asks_for_websocket(HANDSHAKE)
     assert change[0] in HANDSHAKE
     assert status(HANDSHAKE.replace(*change, 1)) == 400
+
+
+def test_a_handshake_may_announce_an_empty_body():
+    assert status(HANDSHAKE.replace(b"\r\n", b"\r\nContent-Length: 0\r\n", 1)) == status(HANDSHAKE) != 400
 
 
 @pytest.mark.parametrize("upgrade", [b"h2c", b"websockets", b""])
