@@ -35,6 +35,29 @@ _ABOUT: Final = (
     "so ignore those that you do not know."
 )
 
+# The fields whose integers stay below 2³¹. All others get the format `int64`, because generators for Go and
+# Java otherwise choose 32 bits. A new format changes the type in generated code, so keep these as they are.
+_SMALL_FIELDS: Final = frozenset({
+    # codes and ranks
+    *("status", "http", "code", "priority", "min_priority", "mode"),
+    # short durations, in seconds
+    *("ttl", "every", "interval_s", "left_s", "own_ttl_s_min"),
+    *("InviteRequest.expires_in", "InviteView.expires_in"),
+    # numbers of nodes
+    *("nodes", "nodes_unlisted", "members", "machines", "peers", "peers_up", "on_key", "ok", "of"),
+    # numbers of things that exist at one time, or that one request has changed
+    *("batch", "checks", "count", "drops", "encoding", "failures", "in_trouble", "indexes"),
+    *("left_out", "namesakes", "no_source", "planned", "resumed", "retracted", "revoked", "waiting"),
+    "BarrierView.files",
+    # parts of files and videos
+    *("chunks", "chunks_here", "chunks_lost", "width", "height", "bandwidth"),
+    # fixed limits
+    *("attributes_max", "batch_lines_max", "connections_max", "connections_per_address_max"),
+    *("downloads_max", "downloads_per_address_max", "feeds_max", "feeds_per_address_max", "form_parts_max"),
+    *("headers_max", "json_depth_max", "page_records_max", "requests_max", "subscriptions_max"),
+    *("uploads_max", "uploads_per_address_max", "waiting_records_max"),
+})  # fmt: skip
+
 JsonObject = dict[str, Any]
 
 
@@ -117,11 +140,13 @@ class _Schemas:
             types, ref_template="#/components/schemas/{name}"
         )
         self._by_type = dict(zip(types, schemas, strict=True))
-        for component in self.components.values():
+        for title, component in self.components.items():
             component["description"] = inspect.cleandoc(component.get("description", ""))
-            # Generators take a field with a default for one that is always present, also in a request.
-            for field in component.get("properties", {}).values():
+            for name, field in component.get("properties", {}).items():
+                # Generators take a field with a default for one that is always present, also in a request.
                 field.pop("default", None)
+                if _SMALL_FIELDS.isdisjoint((name, f"{title}.{name}")):
+                    field.update(_with_int64(field))
 
     def of(self, shape: Shape) -> JsonObject:
         if isinstance(shape, tuple):
@@ -130,6 +155,17 @@ class _Schemas:
 
     def content(self, content: Mapping[str, Shape]) -> JsonObject:
         return {media_type: {"schema": self.of(shape)} for media_type, shape in content.items()}
+
+
+def _with_int64(schema: JsonObject) -> JsonObject:
+    """Return a copy of a field's schema in which each integer has the format `int64`."""
+    wide = schema | ({"format": "int64"} if schema.get("type") == "integer" else {})
+    if "anyOf" in schema:
+        wide["anyOf"] = [*map(_with_int64, schema["anyOf"])]
+    for key in ("items", "additionalProperties"):
+        if isinstance(schema.get(key), dict):
+            wide[key] = _with_int64(schema[key])
+    return wide
 
 
 def _shapes_of(declared: Operation) -> Iterator[Shape]:

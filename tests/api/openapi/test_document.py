@@ -129,6 +129,36 @@ def test_the_document_has_nothing_that_misleads_generators(document):
     assert all(error == {"schema": {"$ref": "#/components/schemas/ProblemView"}} for error in errors)
 
 
+def integer_formats(schema):
+    """Return the formats of the integers in a schema, at any depth. None stands for 32 bits."""
+    inner = [*schema.get("anyOf", ()), schema.get("items"), schema.get("additionalProperties")]
+    found = {schema.get("format")} if schema.get("type") == "integer" else set()
+    return found.union(*(integer_formats(each) for each in inner if isinstance(each, dict)))
+
+
+def test_times_sizes_and_counters_have_64_bits(document):
+    """Without a format, a generated Go or Java client has 32 bits, and cannot read a time stamp."""
+    large = re.compile(r"time|since|until|expires$|_at$|(^|_)ms(_|$)|size|bytes|total|^last_|^ref$")
+    formats = {
+        f"{name}.{field}": integer_formats(each)
+        for name, schema in document["components"]["schemas"].items()
+        for field, each in schema.get("properties", {}).items()
+    }
+    narrow = [name for name, found in formats.items() if None in found]
+    assert [name for name in narrow if large.search(name.partition(".")[2])] == []
+    for name in ("ReceiptView.time_stamp", "Check.due_at", "FeedStatistics.records", "NodeView.gossip"):
+        assert formats[name] == {"int64"}
+
+
+def test_small_integers_keep_their_type_in_generated_clients(document):
+    schemas = document["components"]["schemas"]
+    assert integer_formats(schemas["ReceiptView"]["properties"]["status"]) == {None}
+    assert integer_formats(schemas["PostedRecord"]["properties"]["ttl"]) == {None}
+    for parameters in every(document["paths"], "parameters"):
+        for schema in (each["schema"] for each in parameters if each["schema"]["type"] == "integer"):
+            assert ("format" in schema) == (schema.get("maximum", 2**31) >= 2**31)
+
+
 def test_the_document_is_openapi_3_1(document: dict[str, Any]) -> None:
     """The document follows the rules of the OpenAPI specification."""
     assert re.fullmatch(r"3\.1\.\d+", document["openapi"])
