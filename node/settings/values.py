@@ -167,14 +167,21 @@ def host_name(text: str) -> str:
 
 
 def web_origin(text: str) -> str:
-    """Normalise as browsers write the Origin header."""
-    match = re.fullmatch(r"(https?)://([^\s/?#@:\[\]]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?", text.lower())
-    if match is None:
-        raise ValueError(f"{text!r} is not the address of a site; write for example https://page.example")
-    scheme, host, port = match.groups(default="")
-    if port == {"http": ":80", "https": ":443"}[scheme]:
-        port = ""
-    return f"{scheme}://{host}{port}"
+    """Normalise as browsers write the Origin header. Apps and extensions have schemes of their own."""
+    match = re.fullmatch(
+        r"([A-Za-z][A-Za-z0-9+.-]*)://([^\s/?#@:\[\]]+|\[[0-9a-fA-F:.]+\])(:[0-9]{1,5})?", text
+    )
+    # No page has an origin with the scheme of a WebSocket, and a local file's origin is `null`.
+    if match is None or match[1].lower() in ("ws", "wss", "file"):
+        raise ValueError(
+            f"{text!r} is not the address of a site or an app;"
+            " write for example https://page.example or capacitor://localhost"
+        )
+    scheme, host, port = match[1].lower(), match[2], match[3] or ""
+    default_port = {"http": ":80", "https": ":443"}.get(scheme)
+    if default_port is None:
+        return f"{scheme}://{host}{port}"  # the origins of Safari's extensions have upper-case hosts
+    return f"{scheme}://{host.lower()}{'' if port == default_port else port}"
 
 
 def public_url(text: str) -> str:

@@ -186,6 +186,19 @@ def test_the_repr_of_a_config_has_no_secret() -> None:
     assert "hunter2" not in repr(load_from(flags))
 
 
+@pytest.mark.parametrize(
+    ("text", "origin"),
+    [
+        ("HTTP://[::A]:80", "http://[::a]"),
+        ("Capacitor://localhost", "capacitor://localhost"),
+        ("app://localhost:80", "app://localhost:80"),
+        ("safari-web-extension://3F2A-B1", "safari-web-extension://3F2A-B1"),
+    ],
+)
+def test_an_origin_is_written_as_its_browser_sends_it(text, origin):
+    assert load_from({"http_origin": [text]}).http_origin == {origin}
+
+
 def test_the_public_url_is_an_allowed_host_and_origin() -> None:
     config = load_from({"public_url": ["https://A.example:8443/"], "http_host": ["b"]})
     assert (config.http_host, config.http_origin) == ({"a.example", "b"}, {"https://a.example:8443"})
@@ -335,6 +348,10 @@ BAD: list[tuple[str, str, str]] = [
     ("http-origin", "page.example", "https://page.example"),
     ("http-origin", "https://page.example/page", "https://page.example"),
     ("http-origin", "*", "https://page.example"),
+    ("http-origin", "null", "capacitor://localhost"),
+    ("http-origin", "file://host", "capacitor://localhost"),
+    ("http-origin", "ws://page.example", "https://page.example"),
+    ("http-origin", "WSS://page.example", "https://page.example"),
     ("http-host", "node.example:8080", "without a port"),
     ("http-host", "http://node.example", "without a port"),
     ("http-host", "node example", "without a port"),
