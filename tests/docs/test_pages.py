@@ -15,7 +15,7 @@ from dayfly import Client
 from tests.api.nodes import lone_node
 from tests.docs.pages import Machine, Page, closed_cluster, following, open_cluster
 from tests.doctor import PATIENT_DOCTOR
-from tests.foreign import need
+from tests.foreign import go, need
 from tests.processes import ROOT, cluster, free_port, wait_until
 from tests.programs import hook, running
 
@@ -116,6 +116,8 @@ def test_broadcast(tmp_path):
             script = text.partition("```js\n")[2].partition("```")[0]
             (reader.home / "post.mjs").write_text(script.replace(":8080", f":{first.port}"))
             assert f"```text\n{reader.type('node post.mjs')}```" in text
+            source = text.partition("```go\n")[2].partition("```")[0]
+            assert f"```text\n{go(source.replace(':8080', f':{first.port}'))}```" in text
             page.take("./scripts/launch")
             assert page.run("def poll") == "a hello\nb 21.5 °C\n"
             status, *headers, _, body = page.run("wrong").splitlines()
