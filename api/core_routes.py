@@ -162,7 +162,10 @@ def _signature_error(signature: str, validator: str) -> str:
     if signature.split() != [signature]:
         return "the signature has a space or a line break; send only the hash, without md5sum's `  -`"
     if validator == "md5":
-        return "the signature is not the MD5 of `raw` in hex; compute it with: printf %s TEXT | md5sum"
+        return (
+            "the signature is not the MD5 of `raw` in hex (32 hex digits);"
+            " compute it with: printf %s TEXT | md5sum"
+        )
     return f"the signature does not match; this cluster needs id and text signed with {validator}"
 
 

@@ -31,8 +31,8 @@ class Md5Signature:
         return Verdict(
             Outcome.REJECT,
             "bad-signature",
-            "the signature is not the MD5 of the text (raw) in hex. Correct it, or send no signature: "
-            "then the node signs the record",
+            "the signature is not the MD5 of the text (raw) in hex (32 hex digits). "
+            "Correct it, or send no signature: then the node signs the record",
         )
 
     def all_pass(self, records: Sequence[Record], wall_ms: int) -> bool:

@@ -31,6 +31,7 @@ REFUSED = {
     "md5sum": (record(signature=sign("hi") + "  -"), INVALID, "space or a line break"),
     "break in hash": (record(signature=sign("hi") + "\n"), INVALID, "space or a line break"),
     "echo": (record(signature=sign("hi\n")), INVALID, "not the MD5"),
+    "dashes": (record(signature="-".join(sign("hi"))), INVALID, "32 hex digits"),
     "break in id": (record(id="a\n"), INVALID, "line break"),
     "no id": (b'{"raw": "hi", "signature": "0"}', INVALID, "id is empty"),
 }
