@@ -42,6 +42,7 @@ def says(node, words):
     return words.encode() in node.ask("GET", "/v1/status").body
 
 
+@pytest.mark.alarm(rings="damaged", ends="damaged")
 def test_a_changed_text_is_never_served_and_a_peer_repairs_it(tmp_path):
     with node_and_later_peer(tmp_path) as (node, start_peer):
         overwrite(tmp_path / "node", b"350 xxx", b"350 BAD")
@@ -60,9 +61,11 @@ def test_a_changed_text_is_never_served_and_a_peer_repairs_it(tmp_path):
         assert log_lines(node, "the journal was damaged") == []
 
 
+@pytest.mark.alarm(rings="unreadable", ends="unreadable")
 @pytest.mark.heavy
 def test_a_destroyed_page_gives_errors_until_a_peer_has_sent_its_records(tmp_path):
     with node_and_later_peer(tmp_path) as (node, start_peer):
+        node.constants["node.data.repairs.STABLE_AGE_MS"] = 0
         journal = (tmp_path / "node" / "journal.sqlite").read_bytes()
         at = journal.index(b"350 xxx") // PAGE_BYTES * PAGE_BYTES
         overwrite(tmp_path / "node", journal[at : at + 200], bytes(PAGE_BYTES))
@@ -77,6 +80,9 @@ def test_a_destroyed_page_gives_errors_until_a_peer_has_sent_its_records(tmp_pat
         wait_until(lambda: texts(node) is not None, "the peer has sent copies")
         assert texts(node) == [*TEXTS, "Posts go on."]
         assert says(node, "cannot read its disk")
+        node.kill()
+        node.start().wait_ready()
+        wait_until(lambda: node.get("/v1/status")["ok"], "the restart has ended the trouble")
 
 
 def restart_without_a_page(node, folder):
@@ -87,6 +93,7 @@ def restart_without_a_page(node, folder):
     node.start().wait_ready()
 
 
+@pytest.mark.alarm(rings="damaged", ends="damaged")
 @pytest.mark.heavy
 def test_a_repair_that_lost_records_is_told_until_it_is_dismissed(tmp_path):
     with node_and_later_peer(tmp_path) as (node, _):

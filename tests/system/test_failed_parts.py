@@ -8,6 +8,7 @@ from tests.processes import caught_failures, cluster, wait_until
 from tests.system import exceptions
 
 
+@pytest.mark.alarm(rings="part", ends="part")
 @pytest.mark.heavy
 @pytest.mark.part_fails
 @pytest.mark.parametrize("part", ["videos", "files", "values"])

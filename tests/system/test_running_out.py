@@ -62,6 +62,7 @@ def test_a_token_is_named_once_it_is_used_and_the_status_stays_fine_until_its_en
         assert [each["level"] for each in findings if "has a client" in each["found"]] == ["warning"] * 3
 
 
+@pytest.mark.alarm(rings="files", silent="files")
 @pytest.mark.heavy_after_first
 @pytest.mark.parametrize("way", ["put", "tus", "form", "chunks", "batch", "same size"])
 def test_each_refused_upload_is_a_trouble_unless_the_file_can_never_fit(way):
@@ -89,6 +90,7 @@ def test_each_refused_upload_is_a_trouble_unless_the_file_can_never_fit(way):
         assert "--files on-demand" in warning
 
 
+@pytest.mark.alarm(rings="files", ends="files")
 @pytest.mark.heavy
 def test_a_node_has_a_trouble_while_it_lacks_the_file_of_a_peer():
     with cluster("--files", "all") as nodes:

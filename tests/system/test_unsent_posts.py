@@ -64,6 +64,7 @@ def pair(request, tmp_path):
         yield server, shop
 
 
+@pytest.mark.alarm(rings="posts", ends="posts")
 @pytest.mark.heavy
 def test_a_post_on_a_silent_link_is_told_after_a_crash_until_it_is_dismissed(pair):
     server, shop = pair
@@ -92,6 +93,7 @@ def test_the_only_watched_member_tells_just_its_log(pair, tmp_path):
     wait_until(lambda: read_note(path, wall_ms=1) == UnsentNote(), "nothing is left to tell later")
 
 
+@pytest.mark.alarm(silent="posts")
 @pytest.mark.heavy
 def test_a_shop_that_closes_right_after_its_last_sale_has_lost_nothing(pair):
     _, shop = pair

@@ -182,6 +182,7 @@ def test_a_lone_node_reports_damage_until_the_user_dismisses_it(nodes, tmp_path)
     assert dayfly("status", "--node", node.url).code == 0
 
 
+@pytest.mark.alarm(rings="disk", ends="disk")
 def test_the_other_machines_tell_of_a_disk_that_cannot_be_written(nodes, tmp_path):
     nodes.constants["node.core.SWEEP_S_MAX"] = 0.1
     pi, nas = (add(nodes, name, tmp_path) for name in ("pi", "nas"))
@@ -196,6 +197,7 @@ def test_the_other_machines_tell_of_a_disk_that_cannot_be_written(nodes, tmp_pat
     wait_until(lambda: Client(pi.url).status().ok, "the disk works again")
 
 
+@pytest.mark.alarm(rings="disk", ends="disk")
 def test_a_registry_that_cannot_be_saved_is_not_fine(nodes, tmp_path):
     nodes.constants["node.core.SWEEP_S_MAX"] = 0.1
     nodes.constants["cluster.tables.service.SAVE_AGAIN_S"] = 0.1

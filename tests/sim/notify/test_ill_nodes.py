@@ -114,6 +114,7 @@ def test_heartbeats_stop_only_while_no_linked_node_can_raise_an_alarm():
     assert beats == [True, False, True]
 
 
+@pytest.mark.alarm(rings="clock", ends="clock")
 @pytest.mark.heavy
 def test_a_nas_whose_clock_loses_against_a_desktop_says_so_and_stops_its_heartbeat():
     cluster = ClockCluster(laptops=[1])

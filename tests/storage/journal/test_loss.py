@@ -178,6 +178,7 @@ def test_damage_that_the_cleaner_meets_is_told_until_it_works(tmp_path, journal,
         assert trouble(store) is None
 
 
+@pytest.mark.alarm(silent="damaged unreadable")
 @pytest.mark.parametrize("code", [sqlite3.SQLITE_BUSY, sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_WRITE])
 def test_a_busy_or_full_disk_is_no_damage(tmp_path, journal, monkeypatch, code):
     def fail(*arguments):
