@@ -63,8 +63,11 @@ class AsyncClient:
         token: str = "",
         ca: Path | None = None,
         timeout_s: float | None = RESPONSE_TIMEOUT_S,
+        signing_key_file: str | Path | None = None,
     ) -> None:
-        self._client = Client(*nodes, user=user, token=token, ca=ca, timeout_s=timeout_s)
+        self._client = Client(
+            *nodes, user=user, token=token, ca=ca, timeout_s=timeout_s, signing_key_file=signing_key_file
+        )
 
     def close(self) -> None:
         """Close the kept connections. This never waits. See `Client.close`."""

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from node.client import lazy
 from node.client.arguments import plain_text
 from node.client.base_client import BaseClient
-from node.client.http.encoding import record_path, wait_query
+from node.client.http.encoding import decoded_text, record_path, wait_query
 from node.client.ids import LearnedPrefix
 from node.client.listing import ListQuery, listed, record_groups, record_pages
 from node.client.record_batches import RecordBatches, checked_strings
@@ -32,6 +32,7 @@ from node.schema.results import Receipt as Receipt
 
 if TYPE_CHECKING:
     from node.client.checks import CheckRequests
+    from node.client.signing import KeyFileSigner
 
 # A client remembers this many of its posts. Earlier ones lie further back than the delay of an answer.
 POSTED_MIN = 256
@@ -56,7 +57,12 @@ class Client(BaseClient):
         ca: PEM file with the certificates to trust for https; None to trust those of the system.
         timeout_s: stop waiting for a node if it has sent nothing for this many seconds; None for the default.
             If a silent node also fails a probe, most requests go to another node after a few seconds.
+        signing_key_file: a file with the key that signs posts, values, files and retractions, as `--sign`
+            does. A call's own `signature` or `key_file` wins. New ids begin with the publisher's name.
     """
+
+    # A client that an earlier release has pickled lacks this attribute.
+    _default_key_file: Path | None = None
 
     def __init__(
         self,
@@ -65,6 +71,7 @@ class Client(BaseClient):
         token: str = "",
         ca: Path | None = None,
         timeout_s: float | None = RESPONSE_TIMEOUT_S,
+        signing_key_file: str | Path | None = None,
     ) -> None:
         if not nodes:
             raise ValueError("give the address of at least one node")
@@ -72,6 +79,8 @@ class Client(BaseClient):
         super().__init__(addresses, RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s)
         self._prefix = LearnedPrefix()
         self._posted = deque[Receipt](maxlen=POSTED_MAX)  # A later watch does not take these for new.
+        if signing_key_file is not None:
+            self._default_key_file = Path(plain_text(signing_key_file)).absolute()
 
     @property
     def _series(self) -> SeriesRequests:
@@ -82,6 +91,14 @@ class Client(BaseClient):
         from node.client.checks import CheckRequests  # slow import
 
         return CheckRequests(self.ask, _now_ms)
+
+    def _default_signer(self) -> KeyFileSigner | None:
+        """Read the key for each call, so that a new key takes effect and a pickle does not contain it."""
+        if self._default_key_file is None:
+            return None
+        from node.client.signing import KeyFileSigner  # slow import
+
+        return KeyFileSigner(self._default_key_file)
 
     def _remember(self, receipt: Receipt) -> Receipt:
         posted = self._posted
@@ -107,7 +124,7 @@ class Client(BaseClient):
         Args:
             raw: the text of the record. Bytes are decoded like a posted body; signed ones must be UTF-8.
             id: the id of the record; None to create a new id.
-            signature: the signature of the record; None to let the node sign it.
+            signature: the signature of the record; None to use `signing_key_file`, or to let the node sign.
             attributes: for example `{"title": "Door", "priority": "high"}`.
             ttl: how long the record lives, such as `10m`, or a number of seconds; None for the default.
             wait: return when this many nodes hold the record, or after `wait_s` seconds.
@@ -121,15 +138,22 @@ class Client(BaseClient):
                 refuses it instead.
         """
         waiting = wait_query(wait, wait_s)
+        signer = self._default_signer() if signature is None else None
 
         def post(id: str) -> Receipt:
-            asked = self.ask_post(raw, waiting, id=id, signature=signature, attributes=attributes, ttl=ttl)
+            text, signed = raw, signature
+            if signer:
+                text = raw if isinstance(raw, str) else decoded_text(raw, exact=False)
+                signed = signer.sign_post(id, text, attributes, ttl)
+            asked = self.ask_post(text, waiting, id=id, signature=signed, attributes=attributes, ttl=ttl)
             with asked as response:
                 return self._remember(_receipt(response, raw))
 
         if prefix:
             return post(prefix + (new_id(_now_ms()) if id is None else id))
-        return self._prefix.use(self.ask, new_id(_now_ms()), post) if id is None else post(id)
+        if id is not None:
+            return post(id)
+        return self._prefix.use(self.ask, new_id(_now_ms()), post, signer.prefix if signer else "")
 
     def post_many(
         self,
@@ -162,6 +186,7 @@ class Client(BaseClient):
         """
         texts = checked_strings("texts", texts)
         ids = [*islice(new_ids(_now_ms), len(texts))] if ids is None else checked_strings("ids", ids)
+        signer = self._default_signer()
         batches = RecordBatches(
             ask=partial(self.transport.ask, self.addresses, timeout_s=self._timeout_s),
             texts=texts,
@@ -170,11 +195,12 @@ class Client(BaseClient):
             attributes=attributes,
             ttl=ttl,
             waiting=wait_query(wait, wait_s),
+            signer=signer,
         )
         try:
             # New ids also come back as `ids`, from a call that failed before it learned the token's prefix.
             if texts and not prefix and all(map(is_ulid, ids)):
-                self._prefix.use(self.ask, "", batches.post_first_under)
+                self._prefix.use(self.ask, "", batches.post_first_under, signer.prefix if signer else "")
             while not batches.is_done:
                 batches.post_next()
         except DayflyError as error:
@@ -200,13 +226,15 @@ class Client(BaseClient):
         Whoever has read the text still has it.
 
         Args:
-            signature: the signature of the id and an empty text; None to let the node sign.
+            signature: the signature of the id and an empty text; None as for `post`.
             wait: return when the text is gone from this many nodes, or after `wait_s` seconds.
 
         Raises:
             NodeRefused: the node does not allow this.
             NodeUnreachable: no node answered.
         """
+        if signature is None and (signer := self._default_signer()):
+            signature = signer.sign_post(id, "")
         with self.ask_retract(id, wait_query(wait, wait_s), signature=signature) as response:
             return response.decode(Receipt)
 
@@ -281,6 +309,7 @@ class Client(BaseClient):
         The client chooses the id of the value, so a failover stores it once. It cancels a plan of `name`.
         A call that raised may still take effect, even after later calls.
         """
+        key_file = key_file or self._default_key_file
         with self._series.ask_set(name, raw, attributes, ttl, key_file, wait_query(wait, wait_s)) as response:
             return self._remember(_receipt(response, raw))
 
@@ -464,6 +493,13 @@ class Client(BaseClient):
 
     def retract_series(self, name: str) -> None:
         """Retract all values of `name`, cancel its plan and end its check. Errors are those of `retract`."""
+        if self._default_key_file is not None:
+            # A signature covers one id. The oldest goes first, so that it never becomes the current value.
+            for value in reversed([*self.history(name)]):
+                self.retract(value.id)
+            state = self._series.state_of(name)
+            if state is None or not (state.plan or state.late_since or state.check):
+                return
         with self._series.ask_retract(name, {}) as response:
             response.read()
 
@@ -490,7 +526,7 @@ class Client(BaseClient):
             id: the id of the file; None to use its name.
             name, type: the file name and media type for downloads; None to take them from the path.
             attributes, ttl: as for `post`.
-            key_file: a file with the signing key; None to let the node sign.
+            key_file: a file with the signing key; None to use `signing_key_file`, or to let the node sign.
             wait: return when this many nodes hold the whole file. `reach` in the result says how many do.
             wait_s: the longest time for `wait`; None to wait as long as the nodes make progress.
             on_progress: called regularly with the progress. It can raise an exception to stop the upload.
@@ -509,6 +545,7 @@ class Client(BaseClient):
         file, id, type = plain_text(file), plain_text(id), plain_text(type)
         name = plain_text(name) or (str(file) if isinstance(file, str | Path) else id)
         name = sent_name(name or new_id(_now_ms()))
+        key_file = key_file or self._default_key_file
         metadata = FileMetadata(name, id, attributes or {}, ttl, key_file, version)
         transfer = FileTransfer(self.addresses, self._timeout_s, on_progress, self.transport)
         with read_file(file, name, type, transfer, signed=key_file is not None) as local:

@@ -36,13 +36,13 @@ class LearnedPrefix:
     def __init__(self) -> None:
         self._prefix = ""
 
-    def use(self, ask: Ask, id: str, post: Callable[[str], _T]) -> _T:
-        """Call `post` with `id` under the token's prefix."""
-        tried = self._prefix
+    def use(self, ask: Ask, id: str, post: Callable[[str], _T], signed_prefix: str = "") -> _T:
+        """Call `post` with `id` under the token's prefix, or else under that of the signing key."""
+        tried = self._prefix if self._prefix.startswith(signed_prefix) else signed_prefix
         try:
             return post(tried + id)
         except NodeRefused as refused:
-            if refused.code != "forbidden" or (prefix := default_prefix(ask)) == tried:
+            if refused.code != "forbidden" or (prefix := default_prefix(ask, signed_prefix)) == tried:
                 raise
         self._prefix = prefix
         return post(prefix + id)

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
 from itertools import chain
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -28,6 +29,9 @@ from node.client.request import lines as read_lines
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.media_types import NDJSON
 from node.schema.results import Receipt
+
+if TYPE_CHECKING:
+    from node.client.signing import KeyFileSigner
 
 BATCH_RECORDS_MAX = 1000
 
@@ -49,6 +53,7 @@ class _Line(msgspec.Struct, omit_defaults=True, gc=False):
     raw: str
     attributes: dict[str, str] | None = None
     ttl: str | int | None = None
+    signature: str | None = None
 
 
 class _Refusal(msgspec.Struct):
@@ -96,6 +101,7 @@ class RecordBatches:
         attributes: Mapping[str, str] | None,
         ttl: str | int | None,
         waiting: Mapping[str, object],
+        signer: "KeyFileSigner | None",
     ) -> None:
         if len(ids) != len(texts):
             raise BadOption(f"ids has {len(ids)} items, but texts has {len(texts)}; give one id for each")
@@ -108,6 +114,7 @@ class RecordBatches:
         self._attributes = None if attributes is None else dict(attributes)
         self._ttl = ttl
         self._waiting = waiting
+        self._signer = signer
         self._start = 0  # the index of the next batch's first text
         self._link_records = BATCH_RECORDS_MIN
         self._refusals: dict[int, NodeRefused] = {}  # the lines with 4xx of the current batch, by index
@@ -167,7 +174,8 @@ class RecordBatches:
         lines: list[bytes] = []
         size = 0
         for id, text in zip(self.ids[window], self._texts[window], strict=True):
-            line = encode(_Line(self._prefix + id, text, self._attributes, self._ttl))
+            fields = self._prefix + id, text, self._attributes, self._ttl
+            line = encode(_Line(*fields, self._signer.sign_post(*fields) if self._signer else None))
             size += len(line) + 1
             if lines and size > BATCH_BYTES_MAX:
                 break

@@ -40,3 +40,13 @@ class KeyFileSigner:
     def sign(self, id: str, text: str, attributes: Mapping[str, str]) -> str:
         """`attributes` come from `stored_attributes`. A retraction signs an empty text and no attributes."""
         return self._signer.sign(id, text, write_label(attributes))
+
+    def sign_post(
+        self, id: str, text: str, attributes: Mapping[str, str] | None = None, ttl: str | int | None = None
+    ) -> str:
+        """Sign the arguments of `Client.post`. Raises BadOption, also for another publisher's id."""
+        if not id.startswith(self.prefix):
+            raise BadOption(
+                f"with this key, an id must begin with {self.prefix!r}, unlike {plain_text(id)!r}"
+            )
+        return self.sign(id, text, stored_attributes(attributes or {}, ttl))
