@@ -10,6 +10,7 @@ They run after the built-in chain, and differ from it in two ways:
 
 import inspect
 import re
+from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
@@ -44,22 +45,40 @@ class CustomValidators:
         if len("+".join(self.names)) > NAMES_CHARS_MAX:
             raise ValueError(f"validators: their names may have {NAMES_CHARS_MAX} characters together")
         self._failures = LogLimit()
+        self._drop_lines = LogLimit()
+        self._drops = Counter[str]()  # by validator, since its last line in the log
 
     def check_posted(self, record: Record, wall_ms: int) -> Verdict:
         """Judge a client's record, whatever its tags are. The outcome of a refusal is always IGNORE."""
-        if is_hidden(record):
-            return ACCEPT
-        for validator in self._validators:
-            if reason := self._objection(validator, record, wall_ms):
-                # Clients retry or give up by the code, so a validator's own code is only part of the reason.
-                return Verdict(Outcome.IGNORE, "invalid-record", _one_line(reason))
-        return ACCEPT
+        return self._check(record, wall_ms, is_relayed=False)
 
     def check_relayed(self, record: Record, wall_ms: int) -> Verdict:
         """Judge a peer's record, unless a node may have made it."""
         if not is_judged_when_relayed(record):
             return ACCEPT
-        return self.check_posted(record, wall_ms)
+        return self._check(record, wall_ms, is_relayed=True)
+
+    def _check(self, record: Record, wall_ms: int, *, is_relayed: bool) -> Verdict:
+        if is_hidden(record):
+            return ACCEPT
+        for validator in self._validators:
+            if reason := self._objection(validator, record, wall_ms):
+                if is_relayed:
+                    self._log_drop(validator.name, record.id, wall_ms)
+                # Clients retry or give up by the code, so a validator's own code is only part of the reason.
+                return Verdict(Outcome.IGNORE, "invalid-record", _one_line(reason))
+        return ACCEPT
+
+    def _log_drop(self, name: str, id: str, wall_ms: int) -> None:
+        """Warn once a minute. The reason is left out, because it may quote a text that is retracted later."""
+        self._drops[name] += 1
+        if self._drop_lines.allows(wall_ms / 1000, name):
+            _log.warning(
+                "a validator drops records that a peer has accepted; give all nodes the same rule",
+                validator=name,
+                id=id,
+                refusals=self._drops.pop(name),
+            )
 
     def _objection(self, validator: Validator, record: Record, wall_ms: int) -> str:
         """Return why this validator does not accept the record, or an empty text."""
