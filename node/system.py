@@ -142,9 +142,16 @@ def raise_open_files_max(wanted: int) -> None:
                     resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
 
 
+def is_bundled() -> bool:
+    """Whether a tool such as PyInstaller has frozen this program. `sys.executable` then starts the program
+    again, and not Python.
+    """
+    return bool(getattr(sys, "frozen", False))
+
+
 def confines_programs() -> bool:
     """Whether `media.confine` works here. ffmpeg reads untrusted files, and never runs without it."""
-    return sys.platform != "win32"
+    return sys.platform != "win32" and not is_bundled()
 
 
 # --- memory ---------------------------------------------------------------------------------------------

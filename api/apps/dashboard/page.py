@@ -12,6 +12,7 @@ from api.errors import Problem
 from api.http.body import SharedResponse
 from api.http.reply import not_modified
 from api.openapi.declare import NOT_MODIFIED, TEXT, Parameter, ResponseDoc, operation
+from node.system import is_bundled
 
 FOLDER: Final = Path(__file__).parent / "static"
 VENDOR: Final = Path(__file__).parent / "vendor"
@@ -52,13 +53,17 @@ class StaticFile(NamedTuple):
         return cls(body, media_type, sha256(body).hexdigest()[:32])
 
 
+def read_static(path: Path) -> StaticFile | None:
+    """Read a file of the package. Return None in a bundled program that was built without it."""
+    if is_bundled() and not path.exists():
+        return None
+    return StaticFile.of(path.read_bytes(), TYPES[path.suffix])
+
+
 def make_blueprint() -> Blueprint:
     routes = Blueprint("dashboard", __name__)
-    files = {
-        file.name: StaticFile.of(file.read_bytes(), TYPES[file.suffix])
-        for file in (*FOLDER.iterdir(), *VENDOR.iterdir())
-        if file.suffix in TYPES
-    }
+    paths = (FOLDER / PAGE, *FOLDER.glob("*"), *VENDOR.glob("*"))
+    files = {path.name: read_static(path) for path in paths if path.suffix in TYPES}
 
     @routes.get("/")
     @needs(Need.PUBLIC)
@@ -84,7 +89,9 @@ def make_blueprint() -> Blueprint:
     return routes
 
 
-def answer_file(file: StaticFile, headers: Mapping[str, str] = {}) -> Response:
+def answer_file(file: StaticFile | None, headers: Mapping[str, str] = {}) -> Response:
     """Respond with the file or with 304. `headers` override `HEADERS`."""
+    if file is None:
+        raise Problem("not-found", "this program was bundled without pages; add `--collect-data dayfly`")
     all_headers = {**HEADERS, **headers, "content-type": file.media_type, "etag": f'"{file.tag}"'}
     return not_modified(all_headers) or SharedResponse(file.body, 200, all_headers)

@@ -9,7 +9,7 @@ import trio
 from quart import Blueprint, Response, request
 
 from api.access.grant import Need, needs
-from api.apps.dashboard.page import FOLDER, TYPES, StaticFile, answer_file
+from api.apps.dashboard.page import FOLDER, answer_file, read_static
 from api.apps.files.download import DOWNLOAD_ANSWERS, DOWNLOAD_PROBLEMS, RANGE, Downloads, newest_file
 from api.apps.files.receive import (
     FORM,
@@ -120,7 +120,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
         """Open a small page that uploads a video."""
         return answer_file(page)
 
-    page = StaticFile.of((FOLDER / "testpage.html").read_bytes(), TYPES[".html"])
+    page = read_static(FOLDER / "testpage.html")
     return routes
 
 

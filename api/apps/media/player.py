@@ -9,7 +9,7 @@ from quart import Blueprint, Response, request
 
 from api.access.client_location import ClientLocation
 from api.access.grant import Need, needs
-from api.apps.dashboard.page import FOLDER, HEADERS, TYPES, StaticFile, answer_file
+from api.apps.dashboard.page import FOLDER, HEADERS, answer_file, read_static
 from api.apps.files.download import EXACT
 from api.openapi.declare import NOT_MODIFIED, TEXT, ResponseDoc, operation
 from api.routes.records import ID
@@ -21,6 +21,8 @@ SHAKA: Final = Path(__file__).parent / "vendor" / "shaka-player.dash-es2021.js"
 _NAMEABLE: Final = re.compile(r"https?://[A-Za-z0-9.-]{1,80}(:[0-9]{1,5})?")
 
 _ANY_ID: Final = ID._replace(text="Id of the video. The page itself says if there is none.", schema=TEXT)
+
+_read = cache(read_static)
 
 
 def make_blueprint(node: Node) -> Blueprint:
@@ -56,8 +58,3 @@ def other_nodes(node: Node) -> list[str]:
     urls = [location.url_of(peer) for peer in node.cluster.linked() if peer.keeps_files]
     # Some proxies refuse a response whose headers have more than 4 KiB.
     return [url for url in urls if _NAMEABLE.fullmatch(url)][:16]
-
-
-@cache
-def _read(path: Path) -> StaticFile:
-    return StaticFile.of(path.read_bytes(), TYPES[path.suffix])

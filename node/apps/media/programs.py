@@ -6,7 +6,13 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
-NO_ENCODING: Final = "a Windows node plays videos but encodes none; add a Linux or macOS node with ffmpeg"
+from node.system import is_bundled
+
+NO_ENCODING: Final = (
+    "a node in a bundled program encodes no videos; add a node that runs with Python and ffmpeg"
+    if is_bundled()
+    else "a Windows node plays videos but encodes none; add a Linux or macOS node with ffmpeg"
+)
 
 # With "low", a program gets only the CPU time that no other program wants.
 CpuPriority = Literal["low", "normal"]

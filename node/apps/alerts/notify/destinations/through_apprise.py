@@ -22,6 +22,7 @@ from node.apps.alerts.notify.message import Message
 from node.apps.alerts.notify.rule import Rule
 from node.delivery.endpoint import Answer
 from node.delivery.failure import Failure
+from node.system import is_bundled
 from validator.series import FAILED_TAG
 
 STARTS_MAX = 2
@@ -51,7 +52,12 @@ class _Outcome(msgspec.Struct):
 
 
 def missing(scheme: str) -> str:
-    """Return how to install Apprise, or "" if it is there."""
+    """Return why this node cannot run Apprise and what to do, or "" if it can."""
+    if is_bundled():
+        return (
+            f"a node in a bundled program cannot run Apprise, which {scheme}:// needs; "
+            "use ntfy+http(s):// or http(s)://, or add a node that runs with Python"
+        )
     if find_spec("apprise") is not None:
         return ""
     return (
