@@ -18,7 +18,7 @@ from node.apps.alerts.members.health import CLOCK, DISK, STORE
 from node.apps.alerts.members.notices import Absence, series_name
 from node.apps.alerts.status.clocks import clock_warnings
 from node.apps.alerts.status.details import failure_text
-from node.apps.alerts.status.links import backlog_warnings, link_warnings, member_warnings
+from node.apps.alerts.status.links import backlog_warnings, link_warnings, member_warnings, open_peer_warnings
 from node.apps.alerts.status.registry import DAMAGE, registry_warnings
 from node.apps.alerts.status.rows import bad_first, check_row, machine_row
 from node.apps.alerts.status.summary import Condition, summarize
@@ -127,6 +127,7 @@ class Board:
             node.name, node.ready, bool(refusal), is_cut_off, registry.has_lost_entries, troubles
         )
         found += link_warnings(cluster, is_cut_off) + registry_warnings(registry)
+        found += open_peer_warnings(node.config.access, cluster.peers)
         found += member_warnings(registry.machines)
         now = node.now()
         found += clock_warnings(node.cluster.clock_disputes.disputing_members(now))

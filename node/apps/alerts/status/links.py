@@ -1,4 +1,4 @@
-"""The status's warnings about missing links to other nodes, the limit of members, and a backlog."""
+"""The status's warnings about missing links, open peers, the limit of members, and a backlog."""
 
 from collections.abc import Sequence
 
@@ -6,6 +6,7 @@ from cluster.engine.contacts import Contact
 from cluster.membership.peers import LINKS_MAX
 from cluster.registry.machines import MEMBERS_MAX, Machines
 from cluster.status import ClusterStatus, PeerView
+from cluster.tokens.access import NodeAccess
 from node.schema.backlog import BEHIND_FIX, describe_backlog
 from node.schema.notify import WarningView
 
@@ -19,10 +20,8 @@ def link_warnings(cluster: ClusterStatus, is_cut_off: bool) -> list[WarningView]
         found = f"this node has reached its limit of {LINKS_MAX} links, and refuses further nodes"
         return [WarningView(found, "run one node at each site, or move some sites to another cluster")]
     if refused := _refused_peers(cluster):
-        names = refused[0].name or refused[0].address
-        if len(refused) > 1:
-            names += f" and {len(refused) - 1} more"
-        return [WarningView(f"this node cannot link with {names} ({refused[0].error})", "run dayfly doctor")]
+        found = f"this node cannot link with {_named(refused)} ({refused[0].error})"
+        return [WarningView(found, "run dayfly doctor")]
     if cluster.heard_in_vain:
         count = len(cluster.heard_in_vain)
         others = "1 node" if count == 1 else f"{count} nodes"
@@ -33,6 +32,21 @@ def link_warnings(cluster: ClusterStatus, is_cut_off: bool) -> list[WarningView]
     if cluster.isolated and is_anyone_expected and not is_cut_off:
         return [WarningView("this node should have peers and has none", "run dayfly doctor")]
     return []
+
+
+def open_peer_warnings(own: NodeAccess, peers: Sequence[PeerView]) -> list[WarningView]:
+    """Warn of running nodes that let anybody do what needs a token on this node."""
+    by_rights: dict[str, list[PeerView]] = {}
+    for peer in peers:
+        if peer.is_running and peer.access and peer.access.undercuts(own):
+            by_rights.setdefault(peer.access.open_rights, []).append(peer)
+    return [
+        WarningView(
+            f"clients without a token can {rights} on {_named(leaks)}, which opens the whole cluster",
+            "set --private there, or private=True in run_node",
+        )
+        for rights, leaks in by_rights.items()
+    ]
 
 
 def member_warnings(machines: Machines) -> list[WarningView]:
@@ -54,6 +68,11 @@ def backlog_warnings(held: int, peers: Sequence[PeerView], contacts: Sequence[Co
     if backlog := describe_backlog(held, overdue):
         return [WarningView(f"this node is {backlog}", BEHIND_FIX)]
     return []
+
+
+def _named(peers: Sequence[PeerView]) -> str:
+    first = peers[0].name or peers[0].address
+    return first if len(peers) == 1 else f"{first} and {len(peers) - 1} more"
 
 
 def _refused_peers(cluster: ClusterStatus) -> list[PeerView]:
