@@ -21,10 +21,13 @@ class NamedTokens:
     """Each lookup asks the table, so the cache never outlives a revocation.
 
     Args:
-        on_use: gets the entry of each token that a client shows, and again and again while its request runs.
+        on_use: gets the entry of each token that a client shows, and the time by which it is judged. It gets
+            a valid token again and again while its request runs, and an expired one only when it is refused.
     """
 
-    def __init__(self, table: Tokens, wall_ms: Callable[[], int], on_use: Callable[[Entry], None]) -> None:
+    def __init__(
+        self, table: Tokens, wall_ms: Callable[[], int], on_use: Callable[[Entry, int], None]
+    ) -> None:
         self._on_use = on_use
         self.table = table
         self._wall_ms = wall_ms
@@ -43,8 +46,8 @@ class NamedTokens:
         """Return the entry's rights joined with `public`, or why it has none."""
         if entry.revoked:
             return f"the token {entry.name!r} was revoked"
-        self._on_use(entry)
-        if entry.expires_ms is not None and entry.is_expired(self._wall_ms()):
+        self._on_use(entry, now_ms := self._wall_ms())
+        if entry.is_expired(now_ms):
             return f"the token {entry.name!r} has expired"
         return self._grant(entry.key, (entry,), public)
 
@@ -79,7 +82,7 @@ class NamedTokens:
             now = self.table.get(entry.key)
             if now is None or not now.is_valid(now_ms) or _rights(now) != _rights(entry):
                 return False
-            self._on_use(now)
+            self._on_use(now, now_ms)
         return base.is_valid is None or base.is_valid()
 
 

@@ -55,6 +55,7 @@ class Tokens(TableService[Entry]):
         super().__init__(config, engine, engine.tokens, feed, peers)
         self._guard = guard
         self.has_table = bool(config.keys)
+        self.changes = 0  # It rises whenever `entries` may have changed.
         self._local: dict[bytes, Entry] = {}
         self._entries = engine.token_table  # It is `_table`, with the methods that only tokens have.
         self._entries.local = self._local
@@ -179,6 +180,7 @@ class Tokens(TableService[Entry]):
         """Keep the table on this disk. Without a cluster key the disk is left alone."""
         if self.has_table:
             self._anonymous = None
+            self.changes += 1
             super().use_disk(disk)
 
     def revoke_for_keys(self, names: Iterable[str], next_keys: Sequence[str]) -> None:
@@ -195,6 +197,7 @@ class Tokens(TableService[Entry]):
 
     def _tell(self, ended: Sequence[Entry]) -> None:
         self._anonymous = None
+        self.changes += 1
         for listener in self._listeners if ended else ():
             with self._guard.catching("tokens"):  # The peers and the disk must still learn of it.
                 listener(ended)

@@ -15,7 +15,7 @@ COMPUTED = {
     "warning_finding": (),
     "failure_finding": ("part",),
     "unsent_finding": ("posts",),
-    "_expiry_findings": ("certificate", "token"),
+    "_token_findings": ("token",),
 }
 
 

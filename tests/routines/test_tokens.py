@@ -53,3 +53,90 @@ async def test_a_refused_token_rings_once_until_it_is_revoked(site):
     await revoke(pi)
     await pi.shows()
     await site.hears(TROUBLE_ENDS)
+
+
+@pytest.mark.alarm(silent="token")
+@routine
+async def test_a_token_that_was_replaced_in_time_never_fails_the_status(site):
+    pi = await site.start("pi")
+    old = await add(pi)
+    await site.skip(days=30)
+    assert [await use(pi, old), await use(pi, await add(pi, "router-02"))] == [200, 200]
+    await site.skip(days=2)
+    await site.hears(EXPIRES)
+    await site.skip(days=4)
+    await pi.shows(EXPIRED)
+    await pi.restart()
+    await site.hears()
+    await pi.shows(EXPIRED)
+    assert b'dayfly_run_out{what="token"} 0' in (await pi.ask("GET", "/metrics")).body
+    await site.skip(days=7)
+    await site.hears(WARNING_ENDS)
+
+
+@pytest.mark.alarm(silent="token", ends="warning-token")
+@routine
+async def test_beside_a_successor_of_its_name_a_warning_does_not_advise_revoking_both(site):
+    pi = await site.start("pi")
+    old = await add(pi)
+    await site.skip(days=32)
+    assert [await use(pi, old), await use(pi, await add(pi))] == [200, 200]
+    await site.hears("give the client the newer token of that name")
+    await site.skip(days=4)
+    await pi.shows()
+    await site.hears(WARNING_ENDS)
+
+
+@pytest.mark.alarm(rings="token", silent="token", ends="token")
+@routine
+async def test_a_successor_ends_the_trouble_unless_the_old_token_is_refused_over_an_hour_later(site):
+    pi = await site.start("pi")
+    old = await add(pi)
+    await site.skip(days=36)
+    assert await use(pi, old) == 401
+    await site.hears(EXPIRED)
+    assert await use(pi, await add(pi, if_missing=True)) == 200
+    await pi.shows()
+    await site.hears(TROUBLE_ENDS)
+    await site.skip(minutes=50)
+    assert await use(pi, old) == 401
+    await pi.shows()
+
+    await site.skip(minutes=10)
+    assert await use(pi, old) == 401
+    await site.hears(EXPIRED)
+    await pi.restart()
+    await site.skip(hours=24)
+    assert await use(pi, old) == 401
+    await site.skip(hours=24)
+    await pi.shows("give the client the newer token of that name", fails=REFUSING)
+    await site.hears()
+    await site.skip(hours=1)
+    await pi.shows()
+    await site.hears(TROUBLE_ENDS)
+
+
+@pytest.mark.alarm(rings="token warning-token")
+@routine
+async def test_a_node_shows_a_token_that_an_absent_member_has_reported_and_sends_nothing(site):
+    pi, laptop = await site.start("pi"), await site.start("laptop", down_after="off")
+    token = await add(pi)
+    await site.skip(days=32)
+    assert await use(laptop, token) == 200
+    await site.hears(f"laptop has a client with {EXPIRES}")
+    assert await use(pi, token) == 200
+    await pi.shows(f"laptop has a client with {EXPIRES}")
+    await laptop.stop()
+    await site.hears()
+    await pi.shows(f"pi has a client with {EXPIRES}")
+
+    await laptop.start()
+    await site.skip(days=4)
+    assert await use(laptop, token) == 401
+    await site.hears(f"laptop has a client with {EXPIRED}")
+    await laptop.stop()
+    assert await use(pi, token) == 401
+    await site.hears()
+    await pi.shows(f"pi has a client with {EXPIRED}", fails=REFUSING)
+    assert EXPIRED in (await pi.ask("GET", "/v1/warnings")).json()["tokens"][0]["found"]  # for `doctor`
+    assert b'dayfly_run_out{what="token"} 1' in (await pi.ask("GET", "/metrics")).body

@@ -14,6 +14,8 @@ Invariants:
    fine. When the thing has run out, the warning stays and a trouble joins it, so that it rings again without
    an all-clear in between. Releases up to 0.10.0 take a warning for an ordinary trouble.
 5. A member's entry is saved, and its next node resumes from it (`Health.held`), so a restart sends nothing.
+6. A trouble that an absent member has reported is not published again, or a reboot would send a message.
+   A node that sees its cause has it in `Health.own` all the same, for its status and its metrics.
 
 Release 0.4.0 passes these entries on without reading them. It reads and writes `disk/ID`, which means a
 failing disk and nothing else. So that entry is written and read here too.
@@ -65,7 +67,8 @@ class HealthFinding(NamedTuple):
         text: follows the node's name, as in "refuses posts: its store is full".
         stops_alarms: the node can no longer be relied on to take a failure or to raise an alarm.
         brief: follows the name in the status line, which every client sees.
-        is_warning: nothing has gone wrong yet.
+        is_warning: nothing is wrong now, so the status stays fine.
+        is_published: other nodes and the destinations learn of it.
     """
 
     kind: str
@@ -73,6 +76,7 @@ class HealthFinding(NamedTuple):
     stops_alarms: bool
     brief: str = "needs attention"
     is_warning: bool = False
+    is_published: bool = True
 
 
 def warning_finding(kind: str, text: str) -> HealthFinding:
@@ -99,6 +103,7 @@ class NodeTrouble(Struct, frozen=True, omit_defaults=True):
     stops_alarms: bool
     brief: str
     is_warning: bool = False
+    is_published: bool = True
 
 
 def has_own_fix(trouble: NodeTrouble) -> bool:
@@ -171,28 +176,29 @@ class Health:
         return any(trouble.kind == STORE for trouble in self.own)
 
     def held(self, kind: str) -> NodeTrouble | None:
-        """Return this node's trouble of this kind. Until the first `update`, it is that of the last run."""
+        """Return the published trouble of this kind. Until the first `update`, it is that of the last run."""
         return self._held.get(kind)
 
     def holds_any(self, subject: str) -> bool:
         """Return whether `held` has a trouble or a warning about this subject."""
         return any(subject_of(kind) == subject for kind in self._held)
 
-    def left_to_others(self, wall_ms: int) -> set[str]:
-        """Return the kinds that another node has reported first. This is for causes that all nodes can see.
+    def left_to_others(self, wall_ms: int) -> dict[str, bool]:
+        """Return the kinds that another node has reported first, each with whether such a node is reached.
 
-        An absent member counts too, or each of its restarts would make the next node repeat its messages.
+        This is for causes that all nodes can see. An absent member counts too, or each of its restarts would
+        make the next node repeat its messages.
         """
-        kinds: set[str] = set()
-        members = self._table.of_kind(MEMBER)
+        kinds: dict[str, bool] = {}
+        members, reached = self._table.of_kind(MEMBER), self._reached()
         for id, entry in self._table.of_kind(HEALTH).items():
             value = read_value(entry, _HealthValue)
-            if value is None or id == self._own_id or not (id in members or value.node in self._reached()):
+            if value is None or id == self._own_id or not (id in members or value.node in reached):
                 continue
             for trouble in value.troubles:
                 own = self.held(trouble.kind)
                 if own is None or (id < self._own_id and own.since <= wall_ms < own.since + _TIE_MS):
-                    kinds.add(trouble.kind)
+                    kinds[trouble.kind] = kinds.get(trouble.kind, False) or value.node in reached
         return kinds
 
     def troubled(self) -> list[TroubledNode]:
@@ -244,8 +250,9 @@ class Health:
         findings = [each for check in self.checks for each in check()]
         findings += map(failure_finding, self._failed_parts)
         self.own = tuple(self._trouble_of(each, wall_ms) for each in findings if each is not None)
-        self._held = {each.kind: each for each in self.own}
-        health = _HealthValue(self._node_id, self._name, self.own) if self.own else None
+        published = tuple(each for each in self.own if each.is_published)
+        self._held = {each.kind: each for each in published}
+        health = _HealthValue(self._node_id, self._name, published) if published else None
         entries = self._entries_to_set(f"{HEALTH}/{self._own_id}", health, wall_ms)
         if self._machines.own_id:
             disk = _DiskValue(self._node_id) if any(each.kind == DISK for each in self.own) else None
@@ -256,12 +263,14 @@ class Health:
 
     def _trouble_of(self, found: HealthFinding, wall_ms: int) -> NodeTrouble:
         held = self.held(found.kind)
-        if held is not None and held in self.own and not held.is_warning:
-            return replace(held, stops_alarms=found.stops_alarms)
+        if held is not None and held in self.own and not (held.is_warning or found.is_warning):
+            return replace(held, stops_alarms=found.stops_alarms, is_published=found.is_published)
         # An error's text may have a path that is not valid Unicode.
         text = found.text[:_TEXT_CHARS_MAX].encode(errors="replace").decode()
         since = wall_ms if held is None else held.since
-        return NodeTrouble(found.kind, text, since, found.stops_alarms, found.brief, found.is_warning)
+        return NodeTrouble(
+            found.kind, text, since, found.stops_alarms, found.brief, found.is_warning, found.is_published
+        )
 
     def _entries_to_set(self, key: str, value: Struct | None, wall_ms: int) -> list[RegistryEntry]:
         """Return what to write so that the key has this value, or none."""

@@ -6,15 +6,17 @@ A certificate or token goes through these states:
     expiring   a warning
     expired    the warning stays, and a trouble joins it. Without the warning, there is only the trouble.
 
+An expired token is a trouble only once a client has been refused with it.
 Each text ends with "; " and the way out, because a destination gets nothing but the text.
 After a restart, each check learns from `Health.held` what it had found.
 """
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from hashlib import sha256
 from math import inf
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 from cluster.protocol.engine_io import Now
 from cluster.tokens.entry import Entry
@@ -40,40 +42,50 @@ TOKEN_WARNING_MS_MAX: Final = 14 * _DAY_MS
 # An expired token is named for so long, unless it is revoked.
 TOKEN_EXPIRED_MS: Final = 7 * _DAY_MS
 TOKENS_NAMED_MAX: Final = 5
+# After a token has got a successor of its name, its client has so long to change over.
+TOKEN_CHANGE_MS: Final = 3_600_000
+# A later refusal is a trouble for so long, which spans the pause of a daily job.
+TOKEN_REFUSED_MS: Final = 25 * 3_600_000
 
 # Refusals that follow each other within this time are one trouble.
 FILES_CALM_S: Final = 1_800.0
 
 _RENEWAL: Final = "give the client a token under a new name, then revoke the old one"
+# `dayfly token revoke` would end both tokens of the name.
+_CHANGE: Final = "give the client the newer token of that name"
 
 
-def _expiry_findings(
-    health: Health, kind: str, noun: str, end_ms: int, wall_ms: int, fix: str, brief: str
-) -> Iterator[HealthFinding]:
-    """Yield the findings on a certificate or token whose warning is due."""
-    end = f"{utc_time(end_ms):%Y-%m-%d %H:%M} UTC"
-    if wall_ms < end_ms or health.held(WARNING + kind):
-        yield warning_finding(kind, f"{noun} that expires on {end}; {fix}")
-    if wall_ms >= end_ms:
-        yield HealthFinding(kind, f"{noun} that expired on {end}; {fix}", False, brief)
+def _describe_end(end_ms: int, wall_ms: int) -> str:
+    return f"that {'expires' if wall_ms < end_ms else 'expired'} on {utc_time(end_ms):%Y-%m-%d %H:%M} UTC"
 
 
 def certificate_findings(health: Health, served: Expiry | None, wall_ms: int) -> Iterator[HealthFinding]:
     """Find that the certificate which the client port serves expires. Its file may hold a newer one."""
-    if served is not None and wall_ms >= served.warn_ms:
-        noun, brief = "serves a certificate", "serving an expired certificate"
-        yield from _expiry_findings(health, CERTIFICATE, noun, served.end_ms, wall_ms, served.fix, brief)
+    if served is None or wall_ms < served.warn_ms:
+        return
+    text = f"serves a certificate {_describe_end(served.end_ms, wall_ms)}; {served.fix}"
+    if wall_ms < served.end_ms or health.held(WARNING + CERTIFICATE):
+        yield warning_finding(CERTIFICATE, text)
+    if wall_ms >= served.end_ms:
+        yield HealthFinding(CERTIFICATE, text, False, "serving an expired certificate")
 
 
 class TokenLookup(Protocol):
+    changes: int
+
     def get(self, key: bytes) -> Entry | None: ...
     def entries(self) -> list[Entry]: ...
 
 
-class _UsedToken(NamedTuple):
+@dataclass
+class _UsedToken:
+    """`refused_ms` is the last refusal after its end, or 0. After a restart, it is the first one."""
+
     entry: Entry
     kind: str
+    end_ms: int
     warn_ms: int
+    refused_ms: int = 0
 
 
 class TokenCheck:
@@ -82,6 +94,8 @@ class TokenCheck:
     A token is in use if a client has shown it to this node, or has had a feed open with it, within twice the
     time of its warning before its end, or since. So a job that runs weekly is noticed before its last run.
     If several nodes see one token, the first names it.
+
+    A token's successor is the newest valid token of its name that outlives it.
     """
 
     def __init__(self, health: Health, tokens: TokenLookup, wall_ms: Callable[[], int]) -> None:
@@ -90,57 +104,95 @@ class TokenCheck:
         self._wall_ms = wall_ms
         self._used: dict[bytes, _UsedToken] = {}  # by key
         self._written_ms: dict[bytes, int] = {}  # for the tokens of `--tokens-file`
-        self._has_resumed = False
+        self._resumed_ms: int | None = None
+        self._by_name: dict[str, list[Entry]] = {}
+        self._indexed_changes = -1  # `tokens.changes` when `_by_name` was made
 
     def note_file(self, entries: list[Entry], modified_ms: int) -> None:
         """Note the entries of `--tokens-file`. A line has no time of creation, so the file's stands in."""
         self._written_ms = {entry.key: self._written_ms.get(entry.key, modified_ms) for entry in entries}
 
-    def note_use(self, entry: Entry) -> None:
-        """Note that a client uses this token, even if it has expired. This runs for each request."""
-        if entry.expires_ms is None or entry.anonymous or entry.key in self._used:
+    def note_use(self, entry: Entry, wall_ms: int) -> None:
+        """Note a use of this token, which after its end is a refusal. This runs for each request."""
+        end_ms = entry.expires_ms
+        if end_ms is None or entry.anonymous:
             return
-        life_ms = entry.expires_ms - self._written_ms.get(entry.key, entry.created_ms)
-        warning_ms = min(life_ms // 10, TOKEN_WARNING_MS_MAX)
-        if life_ms > TOKEN_LIFE_MS_MIN and self._wall_ms() >= entry.expires_ms - 2 * warning_ms:
-            self._used[entry.key] = _UsedToken(entry, _kind_of(entry), entry.expires_ms - warning_ms)
+        if entry.key not in self._used:
+            life_ms = end_ms - self._made_ms(entry)
+            warning_ms = min(life_ms // 10, TOKEN_WARNING_MS_MAX)
+            if life_ms <= TOKEN_LIFE_MS_MIN or wall_ms < end_ms - 2 * warning_ms:
+                return
+            self._used[entry.key] = _UsedToken(entry, _kind_of(entry), end_ms, end_ms - warning_ms)
+        # A use before the end shows that an earlier refusal came from a clock that was ahead.
+        self._used[entry.key].refused_ms = wall_ms if wall_ms >= end_ms else 0
 
     def __call__(self) -> Iterator[HealthFinding]:
-        if not self._has_resumed:
-            self._resume()
         wall_ms = self._wall_ms()
+        if self._resumed_ms is None:
+            self._resume(wall_ms)
         due = self._due(wall_ms)
-        left_to_others = self._health.left_to_others(wall_ms) if due else ()
+        others = self._health.left_to_others(wall_ms) if due else {}
         found: list[list[HealthFinding]] = []
-        for entry, kind, _ in due:
-            noun, brief = f"has a client with the token {entry.name!r}", "refusing an expired token"
-            findings = _expiry_findings(
-                self._health, kind, noun, entry.expires_ms or 0, wall_ms, _RENEWAL, brief
-            )
-            if own := [each for each in findings if each.kind not in left_to_others]:
-                found.append(own)
+        for used in due:
+            findings = self._token_findings(used, others, wall_ms)
+            shown = [each for each in findings if not others.get(each.kind)]
+            if shown:
+                found.append([each._replace(is_published=each.kind not in others) for each in shown])
+        found.sort(key=lambda own: not any(each.is_published for each in own))
         more = len(found) - TOKENS_NAMED_MAX
         note = f" ({more} more in use expire too, see dayfly token list)" if more > 0 else ""
         for own in found[:TOKENS_NAMED_MAX]:
             yield from (each._replace(text=each.text + note) for each in own)
 
-    def _resume(self) -> None:
-        self._has_resumed = True
+    def _token_findings(
+        self, used: _UsedToken, others: Mapping[str, bool], wall_ms: int
+    ) -> Iterator[HealthFinding]:
+        has_ended, successor_ms = wall_ms >= used.end_ms, self._successor_ms(used, wall_ms)
+        if has_ended and successor_ms is not None:
+            # The last refusal is not saved, so the wait begins anew after a restart.
+            calm_ms = max(used.refused_ms, self._resumed_ms or 0) + TOKEN_REFUSED_MS
+            if used.refused_ms <= successor_ms + TOKEN_CHANGE_MS or wall_ms >= calm_ms:
+                return
+        text = f"a client with the token {used.entry.name!r} {_describe_end(used.end_ms, wall_ms)}"
+        text += f"; {_RENEWAL if successor_ms is None else _CHANGE}"
+        if not has_ended or self._health.held(WARNING + used.kind) or WARNING + used.kind in others:
+            yield warning_finding(used.kind, f"{'had' if has_ended else 'has'} {text}")
+        if has_ended and used.refused_ms:
+            yield HealthFinding(used.kind, f"has {text}", False, "refusing an expired token")
+
+    def _successor_ms(self, used: _UsedToken, wall_ms: int) -> int | None:
+        """Return when the token's successor was made, or None if it has none."""
+        if self._indexed_changes != self._tokens.changes:
+            self._indexed_changes, self._by_name = self._tokens.changes, {}
+            for entry in self._tokens.entries():
+                self._by_name.setdefault(entry.name, []).append(entry)
+        namesakes = self._by_name.get(used.entry.name, ())
+        later = (
+            each for each in namesakes if each.is_valid(max(wall_ms, used.end_ms)) and not each.anonymous
+        )
+        return max(map(self._made_ms, later), default=None)
+
+    def _made_ms(self, entry: Entry) -> int:
+        return self._written_ms.get(entry.key, entry.created_ms)
+
+    def _resume(self, wall_ms: int) -> None:
+        self._resumed_ms = wall_ms
         if self._health.holds_any(TOKEN):
             for entry in self._tokens.entries():
-                if entry.expires_ms is not None and self._is_named(kind := _kind_of(entry)):
-                    self._used[entry.key] = _UsedToken(entry, kind, entry.expires_ms - TOKEN_WARNING_MS_MAX)
+                if (end_ms := entry.expires_ms) is not None and self._is_named(kind := _kind_of(entry)):
+                    used = _UsedToken(entry, kind, end_ms, end_ms - TOKEN_WARNING_MS_MAX)
+                    if trouble := self._health.held(kind):
+                        used.refused_ms = trouble.since
+                    self._used.setdefault(entry.key, used)
 
     def _due(self, wall_ms: int) -> list[_UsedToken]:
         """Return the tokens to warn of. Those that are named stay first, or they would get an all-clear."""
         # Time alone drops no token, because a clock that is ahead may be set back.
         self._used = {key: each for key, each in self._used.items() if self._is_current(each.entry)}
         due = [
-            each
-            for each in self._used.values()
-            if each.warn_ms <= wall_ms < (each.entry.expires_ms or 0) + TOKEN_EXPIRED_MS
+            each for each in self._used.values() if each.warn_ms <= wall_ms < each.end_ms + TOKEN_EXPIRED_MS
         ]
-        return sorted(due, key=lambda each: (not self._is_named(each.kind), each.entry.expires_ms, each.kind))
+        return sorted(due, key=lambda each: (not self._is_named(each.kind), each.end_ms, each.kind))
 
     def _is_current(self, used: Entry) -> bool:
         """Return False once the token is revoked, or its line is gone or has another end."""

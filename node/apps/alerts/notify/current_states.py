@@ -219,7 +219,7 @@ class CurrentStates:
         for node in self._context.health.troubled():
             machine = notices.series_name(node.name)
             is_paused = bool(self._context.checks.pauses.until(machine, wall_ms))
-            for trouble in node.troubles:
+            for trouble in (each for each in node.troubles if each.is_published):
                 text = f"{node.name} {trouble.text}"
                 current = CurrentState("ill", text, attributes, trouble.since, is_paused=is_paused)
                 yield f"{machine}/health:{trouble.kind}", current

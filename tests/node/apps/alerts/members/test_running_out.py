@@ -30,6 +30,7 @@ class World:
 
     def __init__(self):
         self.table, self.tokens, self.day = RegistryTable(), {}, 0
+        self.lookup = SimpleNamespace(get=self.tokens.get, entries=self.tokens.values, changes=0)
 
     def wall_ms(self):
         return START_MS + round(self.day * 86_400_000)
@@ -45,24 +46,24 @@ class World:
         end_ms = self.wall_ms() + round(days * 86_400_000)
         entry = Entry(key_of(name), name, ("",), expires_ms=end_ms, created_ms=self.wall_ms())
         self.tokens[entry.key] = entry
+        self.lookup.changes += 1
         return entry
 
     def start(self, member="A"):
         self.write([RegistryEntry(f"member/{member}", 1, b"{}")])
         machines = SimpleNamespace(own_id=member, others=list)
         health = Health(f"{member}{self.day}", member, self.table, self.write, machines, set)
-        lookup = SimpleNamespace(get=self.tokens.get, entries=self.tokens.values)
-        health.tokens = TokenCheck(health, lookup, self.wall_ms)
+        health.tokens = TokenCheck(health, self.lookup, self.wall_ms)
         health.checks.append(health.tokens)
         return health
 
     def on(self, day, health, *used):
-        """Return the node's troubles on that day, with a question mark for a warning."""
+        """Return the node's published troubles on that day, with a question mark for a warning."""
         self.day = day
         for entry in used:
-            health.tokens.note_use(entry)
+            health.tokens.note_use(entry, self.wall_ms())
         health.update(self.wall_ms())
-        return [subject_of(each.kind) + "?" * each.is_warning for each in health.own]
+        return [subject_of(each.kind) + "?" * each.is_warning for each in health.own if each.is_published]
 
 
 @pytest.fixture
@@ -98,7 +99,8 @@ def test_a_token_in_use_is_named_from_its_last_tenth_until_a_week_after_its_end(
     before = node.own
     node = world.start()
     assert (world.on(life - MINUTE, node), node.own) == (["token?"], before)
-    assert world.on(life, node) == world.on(life + 6.9, world.start()) == ["token?", "token"]
+    assert world.on(life, node) == ["token?"]
+    assert world.on(life, node, token) == world.on(life + 6.9, world.start()) == ["token?", "token"]
     assert world.on(life + 7, node, token) == []
 
 
@@ -123,6 +125,9 @@ def test_an_open_feed_keeps_its_token_in_use(world):
     assert world.on(85, node) == []
     assert grant.is_valid()  # The server asks this as long as the feed is open.
     assert world.on(85, node) == ["token?"]
+    world.day = 90
+    assert not grant.is_valid()
+    assert world.on(90, node) == ["token?"]  # Its client may come back with another token.
 
 
 def test_short_lived_and_unused_tokens_stay_quiet(world):
@@ -145,6 +150,18 @@ def test_a_line_of_the_tokens_file_lives_from_the_time_of_its_file(world):
     assert world.on(85, node, later) == []
 
 
+def test_a_new_line_of_the_same_name_is_a_successor_from_the_time_of_its_file(world, monkeypatch):
+    node, old = world.start(), replace(world.token("tv", 90), created_ms=0)
+    node.tokens.note_file([old], START_MS)
+    assert world.on(91, node, old) == ["token"]
+    world.tokens[key_of("new")] = new = replace(old, key=key_of("new"), expires_ms=None)
+    world.lookup.changes += 1
+    node.tokens.note_file([old, new], world.wall_ms())
+    assert world.on(91 + 59 * MINUTE, node, old) == []
+    monkeypatch.delattr(world.lookup, "entries")  # An unchanged table is not read again.
+    assert world.on(91 + 61 * MINUTE, node, old) == ["token"]
+
+
 def test_five_tokens_stay_named_while_others_are_counted(world):
     node = world.start()
     named = [world.token(f"{n}/; {'𝄞' * 60}", 90) for n in range(5)]
@@ -156,10 +173,10 @@ def test_five_tokens_stay_named_while_others_are_counted(world):
     assert trouble_warning("pi", node.own[0]).fix.endswith(
         "(1 more in use expire too, see dayfly token list)"
     )
-    assert len(world.on(90, node)) == 10
+    assert len(world.on(90, node, *named)) == 10
     assert len(world.table.get("health/A").value) < VALUE_BYTES_MAX * 0.75  # Other troubles need room too.
     del world.tokens[named[0].key]
-    world.on(90, node)
+    world.on(90, node, earlier)
     assert "'earlier'" in node.own[-1].text
 
 
