@@ -4,8 +4,6 @@ In a small cluster every node links with every other (full mesh). In a large one
 few (partial views, as in HyParView).
 """
 
-from random import Random
-
 import pytest
 
 from cluster.membership.hyparview import (
@@ -17,97 +15,32 @@ from cluster.membership.hyparview import (
     SIZE_HINT_S,
     TOLD_MAX,
     TRIM_MIN,
-    HyParView,
 )
-from cluster.membership.member_list import MemberList
-from cluster.membership.peers import Membership
-from cluster.membership.topology import Topology
-from cluster.protocol.engine_io import CloseLink, DialPeer, Effect, LinkUp, Now, Send
+from cluster.protocol.engine_io import CloseLink, Send
 from cluster.protocol.messages import (
     ForwardJoin,
-    Hello,
     Links,
     Member,
     Peers,
     Profile,
     Shuffle,
     Shuffled,
-    WireRecord,
 )
 from cluster.protocol.replica import Admitted
-
-ME = (500).to_bytes(16, "big")
-MESH_MAX, MESH_BACK = 20, 15
-START_MS = 1_700_000_000_000
-
-
-def node(number: int) -> bytes:
-    return number.to_bytes(16, "big")
-
-
-def member(number: int) -> Member:
-    return Member(node(number), f"10.0.{number // 256}.{number % 256}:7946")
-
-
-def now(seconds: float) -> Now:
-    """Return both clocks, `seconds` after the start."""
-    return Now(seconds, START_MS + int(seconds * 1000))
-
-
-class LocalNode:
-    """The views of one node, with the parts that they need."""
-
-    def __init__(self, *join: str) -> None:
-        rng = Random(1)
-        self.membership = Membership(ME, join, rng)
-        self.members = MemberList(ME)
-        self.topology = Topology(ME, self.membership.peers.keys())
-        self.hyparview = HyParView(self.membership, self.members, self.topology, rng, MESH_MAX, MESH_BACK)
-
-    def add_facts(self, *numbers: int) -> None:
-        for number in numbers:
-            other = MemberList(node(number))
-            other.met(hello(number), member(number).address.partition(":")[0])
-            held = other.lookup(other.publish(now(0.0)))
-            assert held is not None
-            self.members.admit([WireRecord(held.id, held.raw, "", held.time_stamp)], now(0.0), Admitted())
-        self.hyparview.resize(now(0.0))
-
-    def up(
-        self, number: int, at_s: float = 0.0, *, size: int = 1, links: int = 3, dialled: bool = True
-    ) -> list[Effect]:
-        event = LinkUp(hello(number, size, links), hello(500), member(number).address, dialled)
-        self.membership.link_up(event, now(at_s))
-        return self.hyparview.link_up(event, now(at_s))
-
-    def down(self, number: int, at_s: float = 0.0) -> None:
-        self.membership.link_down(node(number), "gone", now(at_s))
-        self.hyparview.link_down(now(at_s))
-
-
-def hello(number: int, size: int = 1, links: int = 3) -> Hello:
-    return Hello(1, 1, [], node(number), 0, "c", f"n{number}", 7946, "", "r", 0, 0, "", size, links)
-
-
-def large(*join: str) -> LocalNode:
-    """Return a node in a cluster of 101. It is linked with its two ring neighbours and as many others as it
-    accepts.
-    """
-    local = LocalNode(*join)
-    local.add_facts(*range(450, 500), *range(501, 551))
-    for number in (499, 501, *range(450, 450 + local.hyparview.active_max + ACTIVE_SLACK)):
-        local.up(number)
-    return local
-
-
-def sent(effects: list[Effect]) -> dict[bytes, object]:
-    """Return the message that each peer gets."""
-    return {e.peer: e.message for e in effects if isinstance(e, Send)}
-
-
-def dials(effects: list[Effect]) -> set[str]:
-    return {e.address for e in effects if isinstance(e, DialPeer)}
-
+from tests.cluster.membership.views import (
+    ME,
+    MESH_BACK,
+    MESH_MAX,
+    LocalNode,
+    dials,
+    hello,
+    large,
+    leaving,
+    member,
+    node,
+    now,
+    sent,
+)
 
 # --- full mesh or partial views -------------------------------------------------------------------------
 
@@ -137,15 +70,6 @@ def test_the_views_change_above_one_size_and_back_below_another() -> None:
     local.members.admit([leaving(1), leaving(2)], now(1.0), Admitted())
     local.hyparview.resize(now(1.0))
     assert (local.hyparview.size, local.hyparview.partial) == (MESH_BACK - 1, False)
-
-
-def leaving(number: int) -> WireRecord:
-    """Return the message with which a node leaves the cluster."""
-    other = MemberList(node(number))
-    other.met(hello(number), member(number).address.partition(":")[0])
-    held = other.lookup(other.publish(now(1.0), leaving=True))
-    assert held is not None
-    return WireRecord(held.id, held.raw, "", held.time_stamp)
 
 
 def test_back_in_the_full_mesh_every_member_is_dialled() -> None:
@@ -226,9 +150,10 @@ def test_a_full_view_still_accepts_new_nodes_ring_neighbours_and_strangers() -> 
 def test_a_full_mesh_refuses_nobody() -> None:
     """The full mesh has a limit of its own, tested elsewhere."""
     local = LocalNode()
-    for number in range(1, MESH_MAX):
+    local.add_facts(*range(1, MESH_MAX))
+    for number in range(3, MESH_MAX):
         local.up(number)
-    assert local.hyparview.refusal(hello(400)) is None
+    assert local.hyparview.refusal(hello(2)) is None  # It is listed, and not a neighbour on the ring.
 
 
 def test_surplus_links_are_closed_a_few_at_a_time() -> None:
@@ -253,10 +178,13 @@ def test_surplus_links_are_closed_a_few_at_a_time() -> None:
 def test_ring_neighbours_are_dialled_at_once_and_lost_links_are_replaced() -> None:
     """The node finds new peers in the member list if it knows no others."""
     local = large()
+    candidates = local.membership.candidates
     local.down(501, 5.0)
+    candidates.forget([node(501)])
     assert member(501).address in dials(local.hyparview.tick(now(6.0)))
     for number in range(450, 450 + 3 + ACTIVE_SLACK):
         local.down(number, 7.0)
+        candidates.forget([node(number)])
     fresh = dials(local.hyparview.tick(now(8.0))) - {member(501).address}
     assert len(fresh) == 3
 
@@ -266,11 +194,17 @@ def test_with_all_links_up_only_a_stranger_is_dialled_now_and_then() -> None:
     local = large()
     candidates = local.membership.candidates
     candidates.add_members([member(480)], now(1.0))
-    candidates.beacon(node(999), "10.9.9.9:7946", now(1.0))
-    found: list[str] = []
-    for second in range(2, 2 + int(PROBE_S)):
-        found += dials(local.hyparview.tick(now(float(second))))
-    assert found == ["10.9.9.9:7946"]
+    strangers = {member(number).address: node(number) for number in (998, 999)}
+    for address, stranger in strangers.items():
+        candidates.beacon(stranger, address, now(1.0))
+    dialled_s = {
+        address: second
+        for second in range(2, 2 + 4 * int(PROBE_S))
+        for address in dials(local.hyparview.tick(now(second)))
+    }
+    assert dialled_s.keys() == strangers.keys()
+    first_s, second_s = dialled_s.values()
+    assert PROBE_S / 2 <= second_s - first_s <= PROBE_S * 1.5
 
 
 def test_other_addresses_of_a_linked_name_are_tried() -> None:
@@ -315,8 +249,10 @@ def test_an_introduction_is_passed_on_and_ends_with_a_connection() -> None:
             Member(c.node_id or b"", c.address) for c in local.membership.candidates.passive
         ]
         assert known == (hops <= PASSIVE_HOPS)
-    for newcomer in (300, 700):  # a lower and a higher id than ours: we must connect in both cases
+    # A lower and a higher id than ours. Both are listed, because a probe would find any other node too.
+    for newcomer in (480, 520):
         local = large()
+        local.hyparview.tick(now(4.5))
         assert local.hyparview.forward_join(node(450), ForwardJoin(member(newcomer), 0), now(5.0)) == []
         assert member(newcomer).address in dials(local.hyparview.tick(now(5.0)))
 
