@@ -2,9 +2,13 @@
 
 A large piece is hashed in the background while the next one is received and written. Whatever reads the
 hasher waits for that first. The periodic syncs run in the background too, one at a time.
+
+After a power cut, a file's size can cover bytes that never reached the disk, and that read as zeros. So a
+resumable upload has a note with the number of its synced bytes, and a restart keeps only those.
 """
 
 import os
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -30,6 +34,9 @@ class Spool:
         self._file_hasher = FileHasher()
         self._hashing: Future[None] | None = None
         self._syncing: Future[None] | None = None
+        self._synced = 0  # in bytes
+        self._note: Callable[[int], bytes] | None = None
+        self._noted: int | None = None  # the `_synced` in the saved note; None while that note is outdated
 
     @property
     def _hasher(self) -> FileHasher:
@@ -41,23 +48,39 @@ class Spool:
         self.folder.mkdir(0o700, parents=True)
         write_at(self.folder / BYTES_NAME, 0, b"")
 
-    def save_note(self, note: bytes) -> None:
-        """Save what is needed to resume the upload after a restart."""
-        replace_file(self.folder / _NOTE_NAME, note)
+    def save_note(self, note: Callable[[int], bytes]) -> None:
+        """Save what is needed to resume the upload after a restart, now and with each later sync.
 
-    def recover(self) -> bytes:
-        """Reopen after a restart. Return the saved note, or b""."""
+        `note` takes the number of synced bytes, and is called in any thread.
+        """
+        self._end_sync()
+        self._note = note
+        self._noted = None
+        self.sync()
+
+    def read_note(self) -> bytes:
+        """Return the note of an earlier run, or b""."""
         with suppress(OSError):
-            self.size = (self.folder / BYTES_NAME).stat().st_size
             return (self.folder / _NOTE_NAME).read_bytes()
         return b""
 
+    def recover(self, note: Callable[[int], bytes], synced: int | None) -> None:
+        """Reopen after a restart, with the `synced` bytes that the saved note names, or else with all."""
+        self.size = (self.folder / BYTES_NAME).stat().st_size
+        self._note = note
+        if synced is not None:
+            self._synced = min(synced, self.size)
+            self._noted = synced if synced <= self.size else None
+            self._drop_unsynced()
+
     def append(self, data: bytes) -> None:
-        """After an OSError, the same bytes can be appended again."""
+        """After an OSError, go on at `size`, which is smaller than before if a sync has failed."""
+        if self._noted is None:  # A restart would trust the new bytes.
+            self.sync()
         write_at(self.folder / BYTES_NAME, self.size, data)
         if self.size % FLUSH_BYTES + len(data) >= FLUSH_BYTES:
             self._end_sync()
-            self._syncing = _SYNCERS.submit(save, self.folder / BYTES_NAME)
+            self._syncing = _SYNCERS.submit(self._sync, self.size + len(data))
         if self._hasher.size == self.size:
             if len(data) < _BACKGROUND_BYTES_MIN:
                 self._hasher.update(data)
@@ -65,15 +88,47 @@ class Spool:
                 self._hashing = _HASHERS.submit(self._hasher.update, data)
         self.size += len(data)
 
+    def sync(self) -> None:
+        """Make all bytes survive a restart, if the upload has a note. An OSError is as in `append`."""
+        if self._note is not None:
+            self._end_sync()
+            if self._noted != self.size:
+                self._syncing = _SYNCERS.submit(self._sync, self.size)
+                self._end_sync()
+
+    def _sync(self, size: int) -> None:
+        """Sync the first `size` bytes, which are written already, and only then say so in the note."""
+        if size > self._synced:
+            save(self.folder / BYTES_NAME)
+            self._synced = size
+        if self._note is not None:
+            replace_file(self.folder / _NOTE_NAME, self._note(size))
+            self._noted = size
+
     def _end_sync(self) -> None:
-        """Wait for the latest sync. Raises its OSError, which the kernel does not report to the next."""
+        """Wait for the latest sync. If it has failed, drop the doubtful bytes, and raise its OSError.
+
+        The kernel does not write those bytes again, and the next sync would succeed without them.
+        """
         syncing = self._syncing
         self._syncing = None
-        if syncing is not None:
-            syncing.result()
+        try:
+            if syncing is not None:
+                syncing.result()
+        except OSError:
+            self._drop_unsynced()
+            raise
+
+    def _drop_unsynced(self) -> None:
+        if self.size > self._synced:
+            self.size = self._synced
+            self._file_hasher = FileHasher()
+            self._hashing = None
+            with suppress(OSError):  # Only releases up to 0.11.0 need this, because they trust the size.
+                os.truncate(self.folder / BYTES_NAME, self.size)
 
     def hash_more(self) -> bool:
-        """Hash the next chunk of an upload that was resumed after a restart. Return False if none is left."""
+        """Hash the next chunk after a restart or a failed sync. Return False if none is left."""
         done = self._hasher.size
         with opened(self.folder / BYTES_NAME, os.O_RDONLY) as fd:
             data = system.pread(fd, min(self.size - done, CHUNK_BYTES), done)
@@ -97,6 +152,7 @@ class Spool:
         mark_whole(self.folder)
         system.replace(self.folder, folder)
         self.folder = folder
+        self._note = None
         (folder / _NOTE_NAME).unlink(missing_ok=True)
         system.sync_directory(folder.parent)
 

@@ -7,7 +7,7 @@ import math
 import re
 from base64 import b64decode
 from collections.abc import AsyncGenerator
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
 from typing import Final
 
 import trio
@@ -37,6 +37,7 @@ from api.routes.posting import requested_wait
 from cluster.address import counted_address
 from node.apps.files.uploads import RESUMABLE_MAX, Upload
 from node.inputs.names import decode_name
+from node.schema.file_error import FileError
 
 TUS_VERSION: Final = "1.0.0"
 _EXTENSIONS = "creation,creation-with-upload,creation-defer-length,termination,expiration"
@@ -53,7 +54,7 @@ _LENGTH = Parameter(
 )
 _UPLOAD_OFFSET = Parameter("Upload-Offset", "header", "Where the bytes belong.", _BYTE_COUNT, required=True)
 _METADATA = Parameter("Upload-Metadata", "header", "`filename` and `filetype`, each in base64.", TEXT)
-_OFFSET = {"Upload-Offset": "How many bytes the node has written."}
+_OFFSET = {"Upload-Offset": "How many bytes are on the node's disk."}
 _PROBLEMS = ("tus-version", "not-found", "upload-offset")
 
 _create = operation(
@@ -192,6 +193,8 @@ class _Tus:
             with scope:
                 yield upload
         finally:
+            with suppress(FileError):  # Keep the bytes of a request that broke off, if the disk takes them.
+                await upload.sync()
             upload.pause()
             del self._requests[token]
             ended.set()
@@ -256,6 +259,7 @@ class _Tus:
                 upload.expect(upload.length)
             await self._append(upload)
             await self.publish_if_complete(upload)
+            await upload.sync()
         return _answer(204, upload)
 
     async def publish_if_complete(self, upload: Upload) -> None:

@@ -91,7 +91,7 @@ class HashingSpool(Spool):
     def hash_more(self) -> bool:
         return False
 
-    def save_note(self, note: bytes) -> None:
+    def save_note(self, note: Callable[[int], bytes]) -> None:
         pass
 
     def remove(self) -> None:

@@ -98,12 +98,20 @@ class PostedFile(msgspec.Struct, frozen=True):
 
 
 class _Note(msgspec.Struct, frozen=True):
-    """Saved beside a resumable upload, for a restart. Its field names are a stored format."""
+    """Saved beside a resumable upload, for a restart. Its field names are a stored format.
+
+    Attributes:
+        synced: how many bytes are on the disk for certain. Releases up to 0.11.0 neither write nor read it.
+    """
 
     token: str
     posted: PostedFile
     length: int | None
     details: dict[str, str]
+    synced: int | None = None
+
+    def encode(self, synced: int) -> bytes:
+        return msgspec.json.encode(replace(self, synced=synced))
 
 
 class Upload:
@@ -172,6 +180,15 @@ class Upload:
         with disk_errors():
             self._copies.grant(self.reservation, size)
 
+    async def sync(self) -> None:
+        """Make the offset of a resumable upload survive a restart, even in a cancelled task.
+
+        Raises FileError. The offset may then have gone back.
+        """
+        if self.token in self._uploads.resumable and not self.published:
+            with trio.CancelScope(shield=True), disk_errors():
+                await self._copies.on_disk(self._spool.sync)
+
     def pause(self) -> None:
         """Release the space reserved for the rest, because the client may not return."""
         self.is_open = False
@@ -198,9 +215,9 @@ class Upload:
 
     async def make_resumable(self) -> None:
         """Let the client find this upload by its token, even after a restart. Raises FileError."""
-        note = msgspec.json.encode(_Note(self.token, self.posted, self.length, self.details))
+        note = _Note(self.token, self.posted, self.length, dict(self.details))
         with disk_errors():
-            await self._copies.on_disk(self._spool.save_note, note)
+            await self._copies.on_disk(self._spool.save_note, note.encode)
         self._uploads.remember(self)
 
     async def publish(self, submit: Callable[[PostedRecord], Submission] | None = None) -> Submission:
@@ -421,12 +438,13 @@ class Uploads:
         copies = self.files.copies
         for spool in map(Spool, found):
             try:
-                note = msgspec.json.decode(await copies.on_disk(spool.recover), type=_Note)
-            except ValueError:  # this upload was not resumable
+                note = msgspec.json.decode(await copies.on_disk(spool.read_note), type=_Note)
+                await copies.on_disk(spool.recover, note.encode, note.synced)
+            except (ValueError, OSError):  # this upload was not resumable, or its bytes are gone
                 copies.delete(spool.remove)
                 continue
             upload = self.resumable[note.token] = Upload(self, note.posted, spool)
-            upload.token, upload.length, upload.details = note.token, note.length, note.details
+            upload.token, upload.length, upload.details = note.token, note.length, dict(note.details)
             copies.blob_store.count(upload.reservation, spool.size, spool.size)
         self.opened.set()
         while True:

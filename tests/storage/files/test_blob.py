@@ -14,6 +14,7 @@ from storage.files import Blob, Damaged, Spool, save_whole
 from storage.files import blob as module
 from storage.files.blob import write_at
 from tests.files import MIB, noise
+from tests.processes import wait_until
 from validator.manifest import PAGE_CHUNKS, FileHasher, Manifest, parse_manifest
 
 CHUNKS = [noise(MIB, 0), noise(MIB, 1), noise(MIB, 2), b"the end"]
@@ -124,3 +125,51 @@ def test_an_upload_does_not_finish_after_a_sync_has_failed_in_the_background(tmp
     with pytest.raises(OSError, match="the disk has failed"):
         spool.finish(tmp_path / "blob")
     assert not list(tmp_path.glob("*/whole"))
+
+
+def note(synced):
+    return b"%d" % synced
+
+
+def test_the_note_of_an_upload_follows_the_syncs_in_the_background(tmp_path, monkeypatch):
+    monkeypatch.setattr("storage.files.spool.FLUSH_BYTES", MIB)
+    spool = Spool(tmp_path / "upload")
+    spool.create()
+    spool.save_note(note)
+    spool.append(CHUNKS[0])
+    spool.append(b"unsynced")
+    wait_until(lambda: spool.read_note() == note(MIB), "the note counts the first chunk")
+    spool.sync()
+    assert spool.read_note() == note(MIB + 8)
+
+
+@pytest.mark.parametrize(("synced", "kept"), [(0, 0), (3, 3), (5, 5), (9, 5), (None, 5)])
+def test_a_recovered_upload_keeps_what_was_synced_and_its_note_never_counts_more(tmp_path, synced, kept):
+    (tmp_path / "bytes").write_bytes(b"hello")
+    (tmp_path / "note").write_bytes(b"of 0.11.0" if synced is None else note(synced))
+    spool = Spool(tmp_path)
+    spool.recover(note, synced)
+    assert (spool.size, (tmp_path / "bytes").read_bytes()) == (kept, b"hello"[:kept])
+    spool.append(b"unsynced")
+    assert spool.read_note() == note(kept)
+
+
+def test_an_upload_is_hashed_again_after_a_sync_has_failed_in_the_background(tmp_path, monkeypatch):
+    def fail(path):
+        raise OSError("the disk has failed")
+
+    monkeypatch.setattr("storage.files.spool.FLUSH_BYTES", MIB)
+    spool, data = Spool(tmp_path / "upload"), b"".join(CHUNKS)
+    spool.create()
+    spool.append(data[:5])
+    spool.save_note(note)
+    with monkeypatch.context() as patch:
+        patch.setattr("storage.files.spool.save", fail)
+        spool.append(bytes(MIB))
+        with pytest.raises(OSError, match="the disk has failed"):
+            spool.append(bytes(MIB))
+    assert (spool.size, spool.read_note()) == (5, note(5))
+    spool.append(data[5:])
+    while spool.hash_more():
+        pass
+    assert spool.manifest("a", "text/plain") == MANIFEST
