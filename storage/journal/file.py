@@ -142,6 +142,7 @@ class JournalFile:
         self._ttl_ms = ttl_ms
         self._open: sqlite3.Connection | None = None  # opened at the first use, also after `close`
         self._last_place = 0
+        self._log_may_have_gap = False  # see `_writing`
 
     @property
     def _connection(self) -> sqlite3.Connection:
@@ -291,6 +292,12 @@ class JournalFile:
         """
         if added:
             self._check_space()
+            if self._log_may_have_gap:  # Deletions do not wait for this, because they free a full disk.
+                self.empty_log()
+        with self._writing():
+            self._commit(added, removed)
+
+    def _commit(self, added: Sequence[Record], removed: Sequence[bytes]) -> None:
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         keys = [(bytearray(key),) for key in removed]
@@ -311,6 +318,10 @@ class JournalFile:
 
         `on_removed` gets the keys of the rows once they are gone. Raises sqlite3.Error.
         """
+        with self._writing():
+            return self._clean(bound, on_removed)
+
+    def _clean(self, bound: bytes, on_removed: Callable[[list[bytes]], None]) -> bool:
         sizes = self._first_sizes(bound)
         if sizes:
             totals = accumulate(size for _, size in sizes)
@@ -353,6 +364,11 @@ class JournalFile:
 
     def empty_log(self) -> None:
         """Truncate the WAL, which may still hold deleted texts. Takes 0.4 to 2 ms. Raises sqlite3.Error."""
+        with self._writing():
+            self._empty_log()
+        self._log_may_have_gap = False
+
+    def _empty_log(self) -> None:
         # SQLite would truncate an empty WAL too, and that write keeps the disk of an idle node from sleeping.
         with contextlib.suppress(OSError):
             if os.path.getsize(self._log_path) == 0:
@@ -373,6 +389,22 @@ class JournalFile:
                 time.sleep(0.001)
         finally:
             connection.execute(f"PRAGMA busy_timeout = {_BUSY_MS}").fetchall()
+
+    @contextlib.contextmanager
+    def _writing(self) -> Generator[None]:
+        """Note if the disk fails a write, so that `commit` empties the WAL before it adds records again.
+
+        Linux keeps the pages of a failed write in its cache, and never writes them again. SQLite finds them
+        valid, and appends to them. But on the disk the WAL has a gap, at which a recovery would end.
+
+        Other errors do not count, because `empty_log` fails beside a long read.
+        """
+        try:
+            yield
+        except sqlite3.Error as error:
+            if getattr(error, "sqlite_errorcode", 0) & 0xFF in (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_FULL):
+                self._log_may_have_gap = True
+            raise
 
     def close(self) -> None:
         if self._open is not None:
