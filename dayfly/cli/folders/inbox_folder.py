@@ -1,7 +1,8 @@
 """The folder of an inbox. A download goes to a hidden name, and gets its place only when it is whole.
 
-The state names each step before it is taken, so after a crash every file is known as saved or as not saved.
-Files go through the steps in groups (`begin`, `download` for each, `place`), which share syncs and commits.
+The state names each step before it is taken, so after a crash or a power cut every file is known as saved or
+as not saved. Files go through the steps in groups (`begin`, `download` for each, `place`), which share syncs
+and commits.
 """
 
 import errno
@@ -100,7 +101,7 @@ class InboxFolder:
                 return True
             known = _entry(version, old, wanted, 1, ours=False)
         if known != old:
-            with self._lock:
+            with self._lock, self._state.transaction(sync=False):
                 self._state.save(known)
         return False
 
@@ -142,7 +143,7 @@ class InboxFolder:
 
     def begin(self, versions: Sequence[Version]) -> list[Download]:
         downloads = list[Download]()
-        with self._lock, self._state.transaction():
+        with self._lock, self._state.transaction(sync=False):
             self._check()
             for version in versions:
                 wanted = self._around_files(version.wanted)

@@ -87,8 +87,7 @@ class InboxState:
             (version,) = self._db.execute("PRAGMA user_version").fetchone()
             if version > VERSION:
                 raise sqlite3.NotSupportedError(f"it has version {version}, from a later release of Dayfly")
-            # A power cut can lose the last commits. Their files then count as the user's.
-            self._db.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL")
+            self._db.executescript("PRAGMA journal_mode = WAL")
             if not version:
                 self._db.executescript(_SCHEMA)
             # Earlier releases ignore this table, so the version stays and they can still open the state.
@@ -103,11 +102,15 @@ class InboxState:
         self._db.close()
 
     @contextmanager
-    def transaction(self) -> Generator[None]:
-        """Commit the changes inside at once. An inner transaction is part of the outer one."""
+    def transaction(self, *, sync: bool = True) -> Generator[None]:
+        """Commit the changes inside at once. An inner transaction is part of the outer one.
+
+        Without `sync`, a power cut can undo the commit. That suits what the next start would find out again.
+        """
         if self._db.in_transaction:
             yield
             return
+        self._db.execute(f"PRAGMA synchronous = {'FULL' if sync else 'NORMAL'}")
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             yield
