@@ -10,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
+from dayfly.cli.clock import now_ms
 from dayfly.cli.service import texts
 from dayfly.cli.service.presence import running_pid
 from dayfly.cli.service.texts import STOP_S, Service, ServiceError
@@ -148,6 +149,7 @@ class Systemd(Manager):
         self._unit = f"{service.name}.service"
         self._path = config_folder().parent / "systemd" / "user" / self._unit
         self.place, self.log = str(self._path), f"journalctl --user -u {service.name}"
+        self._log_since = "-1min"  # for a service that another command has started
 
     def text(self) -> str:
         return texts.systemd_unit(self._service)
@@ -179,6 +181,7 @@ class Systemd(Manager):
         _run("systemctl", "--user", "enable", self._unit)
 
     def start(self) -> None:
+        self._log_since = f"@{now_ms() / 1000:.3f}"
         _run("systemctl", "--user", "start", self._unit)
 
     def stop(self) -> None:
@@ -193,8 +196,9 @@ class Systemd(Manager):
         _run("systemctl", "--user", "reset-failed", self._unit, check=False)
 
     def last_lines(self) -> list[str]:
-        options = ("--lines=6", "--since=-1min", "--output=cat", "--quiet")
-        return _run("journalctl", "--user", "-u", self._unit, *options, check=False).stdout.splitlines()
+        # Before systemd 254, `--lines` beside `--since` gives the first lines.
+        options = (f"--since={self._log_since}", "--output=cat", "--quiet")
+        return _run("journalctl", "--user", "-u", self._unit, *options, check=False).stdout.splitlines()[-6:]
 
     def finish(self) -> str:
         """Enable lingering, and return a text that says how long the service runs.

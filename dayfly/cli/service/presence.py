@@ -22,11 +22,20 @@ def _path(name: str) -> Path:
 
 @contextlib.contextmanager
 def present(name: str) -> Generator[None]:
-    """Raises ServiceError if the service runs already, or OSError."""
+    """Hold the pid file, if the disk allows it. Raises ServiceError if the service runs already."""
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError):
+            stack.enter_context(_pid_file(name))
+        yield
+
+
+@contextlib.contextmanager
+def _pid_file(name: str) -> Generator[None]:
+    """The file is never left locked with an old pid, which `RunKey.stop` would kill."""
     from storage import system  # a slow import, which client commands do not need
 
     state_folder().mkdir(0o700, parents=True, exist_ok=True)
-    with _path(name).open("ab", buffering=0) as file:
+    with open(system.open_file(_path(name), os.O_RDWR | os.O_CREAT), "r+b", buffering=0) as file:
         for _ in range(LOCK_TRIES):
             with contextlib.suppress(BlockingIOError):
                 system.lock(file.fileno())
@@ -34,8 +43,11 @@ def present(name: str) -> Generator[None]:
             time.sleep(LOCK_PAUSE_S)
         else:
             raise ServiceError(f"the service {name} runs already")
-        file.truncate(0)
-        file.write(b"%d\n" % os.getpid())
+        try:
+            # Truncating first would free the file's block, which a full disk does not give back.
+            file.truncate(file.write(b"%d\n" % os.getpid()))
+        except OSError:
+            file.truncate(0)
         yield
 
 
