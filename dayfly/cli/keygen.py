@@ -2,6 +2,7 @@
 
 import os
 import secrets
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -54,13 +55,19 @@ def keygen(output: Path | None, publisher: str | None, hmac: bool) -> None:
 
 
 def _write(output: Path, text: str) -> None:
+    from storage import system  # a slow import, which `--help` does not need
+
     descriptor = os.open(output, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         with open(descriptor, "w", encoding="utf-8", newline="") as file:
             file.write(text)
+            file.flush()
+            system.flush(descriptor)
     except BaseException:  # also Ctrl-C: a leftover file would block the next attempt
         output.unlink()
         raise
+    with suppress(OSError):  # Not every file system can, and the user may not be allowed to read the folder.
+        system.sync_directory(output.parent)
 
 
 def _signing_key_text(publisher: str | None) -> str:
