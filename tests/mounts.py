@@ -30,9 +30,13 @@ def mounted(path: Path, options: str = "rw") -> Generator[Path]:
 class LoopDisk:
     """A file system in a sparse image, which is mounted at `path` through a loop device."""
 
-    def __init__(self, path: Path, image: Path) -> None:
+    def __init__(self, path: Path, image: Path, kind: str) -> None:
         self.path = path
         self.image = image
+        # XFS refuses a copy of a file system that is still mounted, perhaps in another test's namespace.
+        options = "loop,nouuid" if kind == "xfs" else "loop"
+        # The kernel detaches this loop device once it is unmounted.
+        self.mount_command = ["mount", "-o", options, str(image), str(path)]
 
     def settle(self) -> None:
         """Write everything to the disk, as Linux does by itself within about 30 s."""
@@ -60,7 +64,7 @@ class LoopDisk:
                 break
         _unmount(self.path)
         copy.replace(self.image)
-        subprocess.run(["mount", "-o", "loop", str(self.image), str(self.path)], check=True)
+        subprocess.run(self.mount_command, check=True)
 
     def _writes(self) -> tuple[int, int]:
         """Return how many writes the device has finished, and how many requests are in flight."""
@@ -78,16 +82,14 @@ def loop_disk(folder: Path, kind: str = "ext4", megabytes: int = 320) -> Generat
         kind: `ext4`, or `xfs`, which needs at least 300 megabytes.
     """
     need(f"mkfs.{kind}")
-    disk = LoopDisk(folder / "disk", folder / "disk.img")
+    disk = LoopDisk(folder / "disk", folder / "disk.img", kind)
     disk.path.mkdir(parents=True)
     with disk.image.open("wb") as image:
         image.truncate(megabytes * 1024 * 1024)
     # A small ext4 would get blocks of 1 KiB, unlike any real disk, and would go on formatting once mounted.
     options = ["-T", "default", "-E", "lazy_itable_init=0"] if kind == "ext4" else []
     subprocess.run([f"mkfs.{kind}", "-q", *options, str(disk.image)], check=True)
-    # The kernel detaches this loop device once it is unmounted.
-    mount = ["mount", "-o", "loop", str(disk.image), str(disk.path)]
-    if subprocess.run(mount, capture_output=True).returncode:
+    if subprocess.run(disk.mount_command, capture_output=True).returncode:
         pytest.skip(f"mounting an image needs root, a loop device and {kind} in the kernel")
     try:
         yield disk
