@@ -39,6 +39,7 @@ def measuring(pipe: Connection) -> Generator[None]:
         data_file=ROOT / ".coverage",
         data_suffix=True,
         config_file=False,
+        branch=True,  # As in pyproject.toml. Data with and without branches cannot be combined.
         include=f"{ROOT}/*",
         omit=[f"{ROOT}/{folder}/*" for folder in (".venv", "scripts", "tests")],
     )
