@@ -9,13 +9,16 @@ from structlog.testing import capture_logs
 
 from api.errors import Problem
 from api.publish import publish
-from cluster.membership.clock_disputes import PLAUSIBLE_FROM_MS, ClockRefusal, DisputingMember
+from cluster.membership.clock_disputes import PLAUSIBLE_FROM_MS, SAME_AGE_S, ClockRefusal, DisputingMember
 from cluster.protocol.messages import WireRecord
 from node.admission import PostedRecord
 from storage import StoreLimits, open_store
 from tests.node.data.clocks import HOUR_MS, YEARS_MS, Clock, accepts, new_key, nodes, until
 from tests.processes import free_port
 from validator import Record
+
+# Only a node that has started this much earlier counts as the older one.
+HEAD_START_S = SAME_AGE_S + 0.1
 
 
 def was_refused(node):
@@ -31,7 +34,7 @@ async def test_of_two_nodes_the_one_that_joins_with_a_wrong_clock_refuses_until_
     key = new_key() if keyed else None
     async with nodes(tmp_path) as start:
         right = await start(key=key)
-        await trio.sleep(0.6)
+        await trio.sleep(HEAD_START_S)
         wrong = await start(offset_ms, join=right, key=key)
         await until(lambda: was_refused(wrong) and was_refused(right))
         with pytest.raises(Problem) as refused:
@@ -62,7 +65,7 @@ async def test_of_two_nodes_that_join_each_other_the_newcomer_refuses(tmp_path):
     address = f"127.0.0.1:{free_port()}"
     async with nodes(tmp_path) as start:
         right = await start(join=address)
-        await trio.sleep(0.6)
+        await trio.sleep(HEAD_START_S)
         wrong = await start(YEARS_MS, join=right, peer=address)
         await until(lambda: right.cluster.status().totals["handshakes_refused_total"])
         await until(lambda: wrong.cluster.status().totals["handshakes_refused_total"])
@@ -88,7 +91,7 @@ async def test_a_seed_whose_clock_was_set_earlier_is_not_blamed_for_a_wrong_newc
         seed = await start(-YEARS_MS)
         seed.clock.offset_ms = 0
         assert accepts(seed)
-        await trio.sleep(0.6)
+        await trio.sleep(HEAD_START_S)
         wrong = await start(YEARS_MS, join=seed)
         await until(lambda: was_refused(seed) and was_refused(wrong))
         assert (accepts(seed), accepts(wrong)) == (True, False)
@@ -108,7 +111,7 @@ async def test_of_two_nodes_that_meet_by_multicast_the_newcomer_refuses(tmp_path
     group = f"239.255.77.78:{free_port(socket.SOCK_DGRAM)}"
     async with nodes(tmp_path) as start:
         right = await start(multicast=group)
-        await trio.sleep(0.6)
+        await trio.sleep(HEAD_START_S)
         wrong = await start(YEARS_MS, multicast=group)
         await until(lambda: not accepts(wrong) and right.cluster.status().totals["handshakes_refused_total"])
         assert accepts(right)
