@@ -1,8 +1,8 @@
 """Compare how much CPU time and memory several versions of Dayfly need for the same work.
 
-Each FOLDER is a checkout. The work is that of `bench.py latency`, `http`, `throughput`, `catchup` and
-`memory`, but the nodes of all versions keep running, and a round consists of many short turns. So a machine
-that changes its speed affects all versions alike. The output counts each turn as a round.
+Each FOLDER is a checkout. The work is like that of `bench.py`, but the nodes of all versions keep running,
+and a round consists of many short turns. So a machine that changes its speed affects all versions alike. The
+output counts each turn as a round.
 
 The ratios compare with the first folder in the same turn. Name it twice to see how large the noise is.
 
@@ -12,6 +12,7 @@ Try it:
   python scripts/compare.py ../old ../old . --rounds 10
 """
 
+import json
 import secrets
 import signal
 import sys
@@ -20,22 +21,26 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
-from typing import Any
+from select import select
+from typing import Any, NamedTuple
 
 import click
 
 # Import the packages of this checkout, even if Dayfly is not installed.
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from scripts.benches.backplane import crowd, pipelines
+from scripts.benches.disk_writes import written_bytes
 from scripts.benches.machine import exact_cpu_s, rss_mb
-from scripts.benches.nodes import Client, batch_of
+from scripts.benches.nodes import TIMEOUT_S, BenchCluster, Client, batch_of, bench_cluster, raw_of
 from scripts.benches.options import reported
 from scripts.benches.report import Case, Figures, Step, run_cases
-from tests.processes import Cluster, NodeProcess, cluster, wait_until
+from tests.processes import Cluster, NodeProcess, free_port, wait_until
 
 BATCH_RECORDS = 1_000
 CATCHUP_RECORDS = 20_000
 CONNECTIONS = 50
+WRITERS_POSTS = 300
 
 
 def latency(made: Cluster, step: Step) -> Figures:
@@ -92,6 +97,43 @@ def catchup(made: Cluster, step: Step) -> Figures:
     return {"cpu_us": used_us / records}
 
 
+def writers(made: Cluster, step: Step, *, count: int) -> Figures:
+    """Let `count` connections each post in a loop. Return a post's share of the time, CPU time and bytes."""
+    (node,), bodies = made.nodes, _bodies(WRITERS_POSTS, 1)
+    with ExitStack() as stack:
+        idle = [stack.enter_context(closing(Client(node.port))) for _ in range(count)]
+        waiting: set[Client] = set()
+        node.ask("GET", "/healthz")  # after this answer, the node has accepted all connections
+        start_s, start_us, start_bytes = time.perf_counter(), _cpu_us([node]), written_bytes(node)
+        while bodies or waiting:
+            for client in idle[: len(bodies)]:
+                client.send("POST", "/v1/records", bodies.pop())
+                waiting.add(client)
+            idle = select(waiting, [], [], TIMEOUT_S)[0]
+            assert {client.receive()[0] for client in idle} == {201}
+            waiting.difference_update(idle)
+        written_kb = (written_bytes(node) - start_bytes) / 1000
+        assert written_kb, "the node wrote nothing; set TMPDIR to a folder on a disk"
+        return {
+            "post_us": (time.perf_counter() - start_s) * 1e6 / WRITERS_POSTS,
+            "cpu_us": (_cpu_us([node]) - start_us) / WRITERS_POSTS,
+            "written_kb": written_kb / WRITERS_POSTS,
+        }
+
+
+def labels(made: Cluster, step: Step, *, fields: Callable[[int], dict[str, str]]) -> Figures:
+    """Post a batch whose lines have further `fields`. Return a record's CPU time on the node and its peer."""
+    (node, peer), name = made.nodes, secrets.token_hex(5)
+    ids = [f"{name}-{number}" for number in range(BATCH_RECORDS)]
+    body = "\n".join(json.dumps({"id": id, "raw": raw_of(id), **fields(n)}) for n, id in enumerate(ids))
+    with closing(Client(node.port)) as client:
+        start_us = _cpu_us(made.nodes)
+        client.send("POST", "/v1/records", body.encode(), "application/x-ndjson")
+        assert client.receive()[1].count(b'"status":201') == BATCH_RECORDS
+        wait_until(lambda: peer.ask("GET", f"/v1/records/{ids[-1]}").status == 200, "the peer has the batch")
+        return {"cpu_us": (_cpu_us(made.nodes) - start_us) / BATCH_RECORDS}
+
+
 def _bodies(count: int, records: int) -> list[bytes]:
     name = secrets.token_hex(5)
     return [batch_of(name, number * records, records) for number in range(count)]
@@ -101,12 +143,35 @@ def _cpu_us(nodes: Sequence[NodeProcess]) -> float:
     return sum(exact_cpu_s(node.pid) for node in nodes) * 1e6
 
 
-# name: (measurement, nodes, turns in a round)
-WORK: dict[str, tuple[Callable[[Cluster, Step], Figures], int, int]] = {
-    "latency": (latency, 3, 15),
-    "http": (http, 3, 15),
-    "batch": (batch, 1, 20),
-    "catchup": (catchup, 1, 1),
+class Work(NamedTuple):
+    """A measurement, and the nodes that it needs. Each figure in `compared` gets a ratio."""
+
+    measure: Callable[[BenchCluster, Step], Figures]
+    nodes: int
+    turns: int  # in a round
+    compared: tuple[str, ...] = ("cpu_us",)
+    durable: bool = False
+    closed: bool = False
+    redis: bool = False
+
+
+_OF_WRITERS = ("post_us", "cpu_us", "written_kb")
+
+WORK = {
+    "latency": Work(latency, 3, 15),
+    "http": Work(http, 3, 15),
+    "batch": Work(batch, 1, 20),
+    "catchup": Work(catchup, 1, 1),
+    "writers-1": Work(partial(writers, count=1), 1, 10, _OF_WRITERS, durable=True),
+    "writers-4": Work(partial(writers, count=4), 1, 10, _OF_WRITERS, durable=True),
+    "writers-12": Work(partial(writers, count=12), 1, 10, _OF_WRITERS, durable=True),
+    "labels-none": Work(partial(labels, fields=lambda n: {}), 2, 10),
+    "labels-same": Work(partial(labels, fields=lambda n: {"ttl": "1h"}), 2, 10),
+    "labels-differ": Work(partial(labels, fields=lambda n: {"title": f"number {n}"}), 2, 10),
+    "redis-16": Work(partial(pipelines, subscribers=16, multi=False), 2, 5, closed=True, redis=True),
+    "redis-multi": Work(partial(pipelines, subscribers=1, multi=True), 2, 5, closed=True, redis=True),
+    "redis-crowd": Work(partial(crowd, multi=False), 1, 2, ("slowest_ms",), redis=True),
+    "redis-crowd-multi": Work(partial(crowd, multi=True), 1, 2, ("slowest_ms",), redis=True),
 }
 
 
@@ -116,16 +181,18 @@ WORK: dict[str, tuple[Callable[[Cluster, Step], Figures], int, int]] = {
 @reported
 def compare(folders: tuple[str, ...], only: tuple[str, ...], rounds: int, **report: Any) -> None:
     for name in only or WORK:
-        measure, count, turns = WORK[name]
+        work = WORK[name]
         with ExitStack() as stack:
             cases: list[Case] = []
             for folder in folders:
-                made = stack.enter_context(cluster())
+                made = stack.enter_context(bench_cluster(durable=work.durable, closed=work.closed))
                 made.code = Path(folder).resolve()
-                made.start(count)
-                measure(made, lambda _what, _part: None)  # the first turn is slower, and does not count
-                cases.append(Case(folder, partial(measure, made)))
-            run_cases(name, cases, compared=("cpu_us",), rounds=rounds * turns, **report)
+                for _ in range(work.nodes):
+                    made.add(*(("--redis", str(free_port()), "--redis-ttl", "5m") if work.redis else ()))
+                made.wait_linked()
+                work.measure(made, lambda _what, _part: None)  # the first turn is slower, and does not count
+                cases.append(Case(folder, partial(work.measure, made)))
+            run_cases(name, cases, compared=work.compared, rounds=rounds * work.turns, **report)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Measure the Redis port beside a real Redis: one publisher, and one subscriber on another node."""
+"""Measure the Redis port: beside a real Redis for `bench.py`, and under bursts for `compare.py`."""
 
 import socket
 import time
@@ -9,15 +9,19 @@ from functools import partial
 
 from api.apps.redis.resp import array
 from scripts.benches.closed import NO_LOGIN, Login
-from scripts.benches.nodes import bench_cluster, connect, listening
+from scripts.benches.machine import exact_cpu_s
+from scripts.benches.nodes import BenchCluster, bench_cluster, connect, listening
+from scripts.benches.probe import Probe
 from scripts.benches.report import Case, Figures, Step, percentile
-from tests.processes import free_port
+from tests.processes import NodeProcess, free_port
 
 BACKPLANE_COMPARED = ("p50_ms", "awaited_per_s", "pipelined_per_s")
 
 PIPELINE_MESSAGES = 100
 IDLE_CHANNELS = 2_000
 LATENCY_PAUSE_S = 0.01
+TURN_PIPELINES = 5
+CROWD_PUBLISHERS = 32
 
 # Not UTF-8, like the MessagePack that frameworks publish.
 _PAYLOAD = b"\x82" * 200
@@ -77,6 +81,50 @@ def _measure(start: Callable[[ExitStack], _Pair], messages: int, step: Step) -> 
         "awaited_per_s": awaited_per_s,
         "pipelined_per_s": pipelined_per_s,
     }
+
+
+def pipelines(made: BenchCluster, step: Step, *, subscribers: int, multi: bool) -> Figures:
+    """Publish on one node to subscribers on another. Return the CPU time of both for each message."""
+    with ExitStack() as stack:
+        publisher = _log_in(stack, _redis_port(made.nodes[0]), made.login)
+        readers = [_log_in(stack, _redis_port(made.nodes[1]), made.login) for _ in range(subscribers)]
+        for reader in readers:
+            reader.sendall(array(["SUBSCRIBE", "room"]))
+            _expect(reader, array(["subscribe", "room", 1]))
+        start_s = sum(exact_cpu_s(node.pid) for node in made.nodes)
+        for _ in range(TURN_PIPELINES):
+            _publish_pipeline(publisher, multi)
+            for reader in readers:
+                _expect(reader, _MESSAGE * PIPELINE_MESSAGES)
+        used_s = sum(exact_cpu_s(node.pid) for node in made.nodes) - start_s
+    return {"cpu_us": used_s * 1e6 / (TURN_PIPELINES * PIPELINE_MESSAGES)}
+
+
+def crowd(made: BenchCluster, step: Step, *, multi: bool) -> Figures:
+    """Let many connections publish at once. Return the time of the slowest `/healthz` meanwhile."""
+    (node,) = made.nodes
+
+    def publish(publisher: socket.socket) -> None:
+        for _ in range(TURN_PIPELINES):
+            _publish_pipeline(publisher, multi)
+
+    with ExitStack() as stack, ThreadPoolExecutor(CROWD_PUBLISHERS) as pool:
+        publishers = [_log_in(stack, _redis_port(node)) for _ in range(CROWD_PUBLISHERS)]
+        with Probe(node.port, "/healthz") as probe:
+            list(pool.map(publish, publishers))
+    return {"slowest_ms": max(probe.times_ms)}
+
+
+def _redis_port(node: NodeProcess) -> int:
+    return int(node.arguments[node.arguments.index("--redis") + 1])
+
+
+def _publish_pipeline(publisher: socket.socket, multi: bool) -> None:
+    commands = _PUBLISH * PIPELINE_MESSAGES
+    publisher.sendall(array(["MULTI"]) + commands + array(["EXEC"]) if multi else commands)
+    if multi:
+        _expect(publisher, b"+OK\r\n" + b"+QUEUED\r\n" * PIPELINE_MESSAGES + b"*%d\r\n" % PIPELINE_MESSAGES)
+    _expect_counts(publisher, PIPELINE_MESSAGES)
 
 
 def _latency_ms(publisher: socket.socket, subscriber: socket.socket) -> float:

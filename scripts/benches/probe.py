@@ -1,6 +1,6 @@
-"""Ask a node for one small record again and again, and measure how long each answer takes.
+"""Ask a node for something small again and again, and measure how long each answer takes.
 
-  python probe.py PORT
+  python probe.py PORT PATH
 
 This asks every 5 ms over one keep-alive connection until standard input ends. Then it writes one line for
 each answer: the time that it took, in milliseconds. It is a separate process, so that the program that loads
@@ -25,12 +25,13 @@ INTERVAL_S = 0.005
 class Probe:
     """Run this module as a child process for the length of a `with` block."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, path: str = "/v1/records/probe") -> None:
         self._port = port
+        self._path = path
         self.times_ms: list[float] = []
 
     def __enter__(self) -> Self:
-        command = [sys.executable, __file__, str(self._port)]
+        command = [sys.executable, __file__, str(self._port), self._path]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         assert self._process.stdout is not None
         self._process.stdout.readline()  # wait until it has begun
@@ -43,11 +44,11 @@ class Probe:
             raise AssertionError("the node answered no request of the probe")
 
 
-def _run(port: int) -> None:
+def _run(port: int, path: str) -> None:
     client, times_ms = Client(port), list[float]()
     while True:
         start_s = time.perf_counter()
-        client.send("GET", "/v1/records/probe")
+        client.send("GET", path)
         client.receive()
         times_ms.append((time.perf_counter() - start_s) * 1000)
         if len(times_ms) == 1:
@@ -58,4 +59,4 @@ def _run(port: int) -> None:
 
 
 if __name__ == "__main__":
-    _run(int(sys.argv[1]))
+    _run(int(sys.argv[1]), sys.argv[2])
