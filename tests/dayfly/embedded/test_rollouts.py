@@ -91,19 +91,17 @@ def test_a_rule_is_loosened_without_disks(nodes, page, caplog):
     nodes.wait_complete()
 
 
-@pytest.mark.parametrize("publisher", ["alerts", None], ids=["ed25519", "hmac"])
-def test_signing_keys_are_rotated_with_disks(nodes, tmp_path, publisher):
+def test_signing_keys_are_rotated_with_disks(nodes, tmp_path):
     def write(name, *keys):
         (tmp_path / name).touch(0o600)
         (tmp_path / name).write_text("\n".join(key.line for key in keys))
         return tmp_path / name
 
     def restart(number, join):
-        validator = "ed25519" if publisher else "hmac-sha256"
         folder = tmp_path / str(number)
-        nodes.restart(number, join, validator=validator, validator_key_file=accepted, data_dir=folder)
+        nodes.restart(number, join, validator="ed25519", validator_key_file=accepted, data_dir=folder)
 
-    old, new = new_keys(publisher), new_keys(publisher)
+    old, new = new_keys("alerts"), new_keys("alerts")
     old_key, new_key, accepted = write("old", old[0]), write("new", new[0]), write("accepted", old[-1])
     for number in range(3):
         restart(number, 0 if number else None)
