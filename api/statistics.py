@@ -28,3 +28,5 @@ class ServerStatistics:
     upstream: UpstreamStatistics | None = None
     # The part of `connections_open` that does not count as requests, because it follows a feed.
     connections_subscribed: int = 0
+    # Requests refused because other requests held all the slots or memory that they needed.
+    requests_crowded: int = 0

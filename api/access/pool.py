@@ -16,6 +16,10 @@ def share_of(total_max: int, at_least: int = 1) -> int:
     return max(total_max * 3 // 4, at_least)
 
 
+class Crowded(Problem):
+    """A request is refused only because other requests hold what it needs. The server logs and counts it."""
+
+
 class Pool(AddressCounter):
     """Limits an amount in total and for each client address.
 
@@ -51,7 +55,7 @@ class Pool(AddressCounter):
     def check(self, address: str, amount: int = 1, code: str = "busy") -> None:
         """Raise Problem with `code` if `amount` more does not fit."""
         if amount > 0 and (detail := self.refusal(address, amount)):
-            raise Problem(code, detail, dict(self._retry))
+            raise Crowded(code, detail, dict(self._retry))
 
     @contextmanager
     def hold(self, address: str, amount: int = 1, code: str = "busy") -> Generator[None]:

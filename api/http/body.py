@@ -8,11 +8,13 @@ Only uploads read their bodies themselves (api/apps/files/bodies.py). A post to 
 a file, so it is read like any other until it proves too long or too slow, and the view reads the rest.
 
 While a large answer to a read is sent, it takes a slot in `ServerState.large_answers`, and its bytes are
-counted (api/http/response_reservation.py). If there is no room for either, it becomes 503.
+counted (api/http/response_reservation.py). Without a slot it becomes 503, and without room for its bytes it
+first waits.
 """
 
+import math
 from collections.abc import AsyncGenerator, AsyncIterable, Callable
-from contextlib import AbstractAsyncContextManager, ExitStack, aclosing, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, ExitStack, aclosing, asynccontextmanager, suppress
 from typing import Final, NamedTuple, cast
 
 import trio
@@ -35,6 +37,9 @@ from validator import RAW_BYTES_MAX
 
 # Must arrive within each `HttpLimits.upload_timeout_s`.
 UPLOAD_BYTES_MIN: Final = 64 * 1024
+
+# A larger body waits for its turn. This much from each connection fits beside `ServerState.large_bodies`.
+SMALL_BODY_BYTES_MAX: Final = 64 * 1024
 
 # Of a ping's body, this much of the end is read: what its view keeps, and room for a secret before that.
 PING_BYTES_MAX: Final = 32 * 1024
@@ -90,32 +95,28 @@ class LeanHTTP(TrioASGIHTTPConnection):
     # Reserved with `ServerState.reserve_body`.
     _body_bytes = 0
 
-    # Gives back what `_acquire_slot` has taken.
-    _response_slot: ExitStack
+    # Gives back what `_wait_for_turn` has taken.
+    _turn: ExitStack
 
     _reservation: ResponseReservation
 
     async def __call__(self, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
         send_budget = Exchange.of(self.scope).state.send_budget
-        with (
-            ExitStack() as self._response_slot,
-            reserving_response(send_budget, client_address(self.scope)) as self._reservation,
-        ):
+        with reserving_response(send_budget, client_address(self.scope)) as self._reservation:
             await self._respond(receive, send)
 
     async def _respond(self, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
         answer: Reply | Response | WerkzeugResponse | None
         live = None
         try:
-            answer = await self._answer(receive, send)
+            with ExitStack() as self._turn:
+                answer = await self._answer(receive, send)
             if answer is not None and (answer.content_length or 0) > SMALL_ANSWER_BYTES_MAX:
                 self._acquire_slot()
-                if not isinstance(answer, LiveResponse | SharedResponse):
-                    self._hold_bytes(answer.content_length or 0)
             if isinstance(answer, LiveResponse) and self.scope["method"] != "HEAD":
                 live = answer.begin(Exchange.of(self.scope).send_now)
         except Problem as problem:
-            self._response_slot.close()
+            self._reservation.held.close()
             self._reservation.resize(0)
             answer = Exchange.of(self.scope).state.refuse(problem, self.scope["path"])
         finally:  # before the response is sent, as a slow client may take long to read it
@@ -141,9 +142,16 @@ class LeanHTTP(TrioASGIHTTPConnection):
         content_type = next((value for name, value in self.scope["headers"] if name == b"content-type"), b"")
         if state.access.policies.of(self.scope["method"], path).writes:
             state.access.charge_post(address, path, content_type, body, trio.current_time())
-        request = self._create_request_from_scope(send)
-        request.body.set_result(body)
-        return await self.app.handle_request(request)
+        while True:
+            request = self._create_request_from_scope(send)
+            request.body.set_result(body)
+            answer = await self.app.handle_request(request)
+            if self._hold_bytes(answer):
+                return answer
+            del answer  # It is not counted, so it must not stay in memory. A GET can be run again.
+            if self.scope["method"] != "GET":
+                raise no_room()
+            await self._reservation.wait_or_refuse()
 
     def _acquire_slot(self) -> None:
         """Count a large answer until it is sent. Raises Problem if there are too many.
@@ -154,15 +162,17 @@ class LeanHTTP(TrioASGIHTTPConnection):
         if not self._may_be_refused() or slot.subscriber is not None:
             return
         try:
-            self._response_slot.enter_context(state.large_answers.hold(client_address(self.scope)))
+            self._reservation.held.enter_context(state.large_answers.hold(client_address(self.scope)))
         except Problem:
-            slot.repeats_requests = True  # Otherwise refused readers would keep the remaining slots.
+            slot.is_leaving = True  # Otherwise refused readers would keep the remaining slots.
             raise
 
-    def _hold_bytes(self, size: int) -> None:
-        """Count the bytes of a large answer until it is sent. Raises Problem if there is no room."""
-        if self._may_be_refused() and not self._reservation.resize(size):
-            raise no_room()
+    def _hold_bytes(self, answer: Response | WerkzeugResponse) -> bool:
+        """Count the bytes of a large answer until it is sent. Return False if there is no room."""
+        size = answer.content_length or 0
+        if size <= SMALL_ANSWER_BYTES_MAX or isinstance(answer, LiveResponse | SharedResponse):
+            return True
+        return not self._may_be_refused() or self._reservation.resize(size)
 
     def _may_be_refused(self) -> bool:
         """A write has had its effect, so its answer is never refused. The answer to HEAD has no body."""
@@ -179,7 +189,8 @@ class LeanHTTP(TrioASGIHTTPConnection):
         pieces: list[bytes] = []
         keeps_end = is_ping(self.scope["raw_path"])
         upload_s = state.limits.upload_timeout_s
-        received = 0
+        received, has_turn = 0, keeps_end
+        length = int(dict(self.scope["headers"]).get(b"content-length", 0))
         with trio.move_on_after(timeout_s) as waiting:
             while True:
                 message = await receive()
@@ -187,6 +198,10 @@ class LeanHTTP(TrioASGIHTTPConnection):
                     return None
                 piece = message["body"]
                 received += len(piece)
+                if not has_turn and max(length, received) > SMALL_BODY_BYTES_MAX:
+                    has_turn, left_s, waiting.deadline = True, waiting.relative_deadline, math.inf
+                    await self._wait_for_turn(length)
+                    waiting.relative_deadline = max(left_s, 0)
                 if received <= size_max:  # A ping's body may be longer, but must not go on for ever.
                     earned_s = upload_s * len(piece) / UPLOAD_BYTES_MIN
                     latest_s = trio.current_time() + max(timeout_s, upload_s)
@@ -210,12 +225,29 @@ class LeanHTTP(TrioASGIHTTPConnection):
         least = f"{UPLOAD_BYTES_MIN} bytes in {upload_s:g} seconds"
         raise Problem("timeout", f"the body did not arrive in time; send it faster, at least {least}")
 
+    async def _wait_for_turn(self, length: int) -> None:
+        """Wait until a large body is likely to fit into memory. `length` is 0 for a chunked one.
+
+        If all bodies were read at once, their first halves would fill the memory, and none could end. A body
+        that gets no turn in time is read anyway, because those before it may be slow and hold little.
+        """
+        state, address = Exchange.of(self.scope).state, client_address(self.scope)
+        size = length or RAW_BYTES_MAX
+        if self._may_be_attachment():
+            size = min(size, RAW_BYTES_MAX)  # The rest does not stay in memory.
+        await state.large_bodies.wait(address, state.limits.upload_wait_s, size)
+        with suppress(Problem):
+            self._turn.enter_context(state.large_bodies.one(address, size=size))
+
     def _leave_rest(self) -> bool:
         """Leave the rest of the body to the view, if it is one that asks `has_unread_body`."""
+        if self._may_be_attachment():
+            self.scope["extensions"][_UNREAD] = {}
+        return has_unread_body(self.scope)
+
+    def _may_be_attachment(self) -> bool:
         scope, paths = self.scope, Exchange.of(self.scope).state.access.ntfy_paths
-        if may_be_attachment(scope["method"].encode(), scope["raw_path"], list(scope["headers"]), paths):
-            scope["extensions"][_UNREAD] = {}
-        return has_unread_body(scope)
+        return may_be_attachment(scope["method"].encode(), scope["raw_path"], list(scope["headers"]), paths)
 
     async def _send_response(self, send: ASGISendCallable, response: Response | WerkzeugResponse) -> None:
         await _send_head(send, response)
@@ -240,6 +272,7 @@ class LeanHTTP(TrioASGIHTTPConnection):
 
     async def _send_list(self, send: ASGISendCallable, response: ListResponse) -> None:
         exchange = Exchange.of(self.scope)
+        self._reservation.resize(0)  # `_answer` may have waited for room
         self._reservation.copies = 2  # h11 copies each piece, to frame it as a chunk
         try:
             async with aclosing(response.pieces) as pieces:

@@ -355,6 +355,12 @@ class ClientConnection:
                 await self._transport.send_eof()
             except (trio.BrokenResourceError, trio.ClosedResourceError):
                 self._reading.cancel()
+        if self._slot.is_leaving and self._http.is_read_whole:  # Some programs never close their end.
+            self._slot.keep(self._end_drain, trio.current_time())
+
+    def _end_drain(self) -> bool:
+        self._reading.cancel()
+        return True
 
     async def _write(self, data: bytes) -> None:
         """Reset the connection if the write fails."""

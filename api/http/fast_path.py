@@ -184,7 +184,7 @@ async def answer_small(
         address = sender.client(post.headers)
     CAME_PLAIN.set(sender.came_unencrypted(post.headers) if post.is_forwarded else sender.is_unencrypted)
     try:
-        if sender.is_trusted and (problem := slot.acquire(address)):
+        if sender.is_trusted and (problem := await slot.acquire(address)):
             raise problem
         grant = state.access.admit(
             post.headers, post.method, post.path, address, now_s, is_websocket=False, query=post.query
@@ -210,7 +210,7 @@ async def answer_small(
         slot.release()
     if reply is None:
         return None
-    post.closes |= state.context.terminated.is_set()
+    post.closes |= state.context.terminated.is_set() or slot.announces_close()
     head = _first_lines(reply.status, state.config, int(now_s))
     for name, value in reply.headers.items():
         head += f"{name}: {value}\r\n".encode("latin-1")

@@ -125,6 +125,11 @@ class GuardedH11(H11Protocol):
         """Whether all requests are answered, and no byte of the next one has arrived."""
         return self.connection.their_state is h11.IDLE and not self.connection.trailing_data[0]
 
+    @property
+    def is_read_whole(self) -> bool:
+        """Whether the client has sent all of its last request, so that a close cannot reset the response."""
+        return self.connection.their_state not in {h11.SEND_BODY, h11.ERROR}
+
     def framed(self, data: bytes) -> bytes:
         """Return the bytes that send `data` on the open WebSocket or stream; none if that has ended."""
         if isinstance(self.stream, GuardedWSStream):
@@ -215,7 +220,7 @@ class GuardedH11(H11Protocol):
         query = request.target.partition(b"?")[2]
         self._address = self._slot.sender.client(headers)
         CAME_PLAIN.set(self._slot.sender.came_unencrypted(headers))
-        grant = self._slot.acquire(self._address) or state.access.admit(
+        grant = await self._slot.acquire(self._address) or state.access.admit(
             headers, method, path, self._address, now_s, is_websocket=is_socket, query=query
         )
         if isinstance(grant, Problem):
@@ -333,7 +338,7 @@ class GuardedH11(H11Protocol):
     def _must_close(self) -> bool:
         if isinstance(self.connection, H11WSConnection) or self.context.terminated.is_set():
             return True
-        return self.connection.their_state in {h11.SEND_BODY, h11.ERROR}
+        return not self.is_read_whole or self._slot.announces_close()
 
     def _serialise(self, event: H11SendableEvent) -> bytes:
         try:

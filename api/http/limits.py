@@ -17,7 +17,8 @@ class HttpLimits:
     # `fit_to_files` may lower it.
     connections_max: int = 512
 
-    # So that one machine cannot take them all. A browser opens 6.
+    # So that one machine cannot take them all. A browser opens 6. With `requests_max`, an address may have
+    # more while fewer than half of those are open.
     connections_per_address_max: int = 64
 
     # Then 431. Browsers send about 20.
@@ -39,16 +40,16 @@ class HttpLimits:
     # Further uploads wait. Each keeps about 5 MiB in memory, and more do not make a disk faster.
     uploads_max: int = 12
 
-    uploads_per_address_max: int = 6  # as many connections as a browser opens
+    uploads_per_address_max: int = 9  # `share_of` them
 
     # For each 64 KiB; the whole upload has no limit. A program that writes into a pipe, such as tar, may
     # pause.
     upload_timeout_s: float = 30.0
 
-    # Then 429. Half of all connections, so that clients can still post.
+    # Further downloads wait. Half of all connections, so that clients can still post.
     downloads_max: int = 256
 
-    downloads_per_address_max: int = 32
+    downloads_per_address_max: int = 192  # `share_of` them
 
     # TLS needs two round trips, which take a second over a satellite.
     handshake_timeout_s: float = 5.0
@@ -90,8 +91,8 @@ class HttpLimits:
     # in the middle of a message is disconnected.
     websocket_ping_interval_s: float = 20.0
 
-    # For a slot; then 429, or 503 for tus. Shorter than the 30 s after which a node gives up on a silent
-    # target.
+    # For the slot of an upload or download, and for the memory of a large body or answer; then 429 or 503.
+    # Shorter than the 30 s after which a node gives up on a silent target.
     upload_wait_s: float = 20.0
 
     # Files and fields of a multipart form; then 413.

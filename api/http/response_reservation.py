@@ -2,10 +2,13 @@
 
 import math
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Final
 
+import trio
+
+from api.access.pool import Crowded
 from api.errors import Problem
 from api.http.limits import SMALL_ANSWER_BYTES_MAX
 from api.http.send_budget import SendBudget
@@ -19,11 +22,22 @@ class ResponseReservation:
         free_bytes: a response or piece up to this size is not counted, and so always fits.
         copies: how many copies of the bytes are in memory while they are sent.
         has_begun: the status has been sent, so the response can no longer be refused.
+        held: the slots that the response keeps until it is sent.
 
     `send_budget`, `free_bytes` and `copies` may be changed only while nothing is held.
     """
 
-    __slots__ = ("_refused_size", "_size", "address", "copies", "free_bytes", "has_begun", "send_budget")
+    __slots__ = (
+        "_refused_size",
+        "_size",
+        "_wait_end_s",
+        "address",
+        "copies",
+        "free_bytes",
+        "has_begun",
+        "held",
+        "send_budget",
+    )
 
     def __init__(self, send_budget: SendBudget, address: str) -> None:
         self.send_budget = send_budget
@@ -31,6 +45,8 @@ class ResponseReservation:
         self.free_bytes = SMALL_ANSWER_BYTES_MAX
         self.copies = 1
         self.has_begun = False
+        self.held = ExitStack()
+        self._wait_end_s = math.inf
         self._size = 0
         self._refused_size = 0
 
@@ -67,18 +83,39 @@ class ResponseReservation:
         self.resize(self._refused_size)
 
     async def wait_or_refuse(self) -> None:
-        """Wait for room if the response has begun, and raise Problem otherwise."""
-        if not self.has_begun:
-            self.resize(0)
-            raise no_room()
-        await self.wait_for_room()
+        """Wait for room. Unless the response has begun, raise Problem when `waiting` allows no more time."""
+        if self.has_begun:
+            await self.wait_for_room()
+            return
+        self.resize(0)
+        with self.waiting() as wait_s, trio.move_on_after(wait_s):
+            if wait_s > 0:
+                await self.wait_for_room()
+                return
+        raise no_room()
+
+    @contextmanager
+    def waiting(self) -> Generator[float]:
+        """Yield how many seconds the reader may still wait before it is refused, and count it meanwhile.
+
+        A reader that waits keeps its connection, so it counts like one that reads slowly. A client that
+        repeats requests does not wait, because it may have another node.
+        """
+        slot = CURRENT_SLOT.get()
+        readers, now_s = slot.state.large_answers, trio.current_time()
+        if slot.repeats_requests or readers.refusal(self.address):
+            yield 0
+            return
+        self._wait_end_s = min(self._wait_end_s, now_s + slot.state.limits.upload_wait_s)
+        with readers.hold(self.address):
+            yield max(self._wait_end_s - now_s, 0)
 
 
 def no_room() -> Problem:
-    """Return the refusal of a reader, and let its idle connection yield to new ones."""
-    CURRENT_SLOT.get().repeats_requests = True  # Otherwise refused readers would keep the slots of posts.
+    """Return the refusal of a reader, and end its connection after that."""
+    CURRENT_SLOT.get().is_leaving = True  # Otherwise refused readers would keep the slots of posts.
     detail = "too many large answers wait for clients that read slowly; try again soon"
-    return Problem("busy", detail, {"retry-after": "1"})
+    return Crowded("busy", detail, {"retry-after": "1"})
 
 
 _CURRENT_RESERVATION: Final = ContextVar[ResponseReservation]("response")
@@ -86,11 +123,12 @@ _CURRENT_RESERVATION: Final = ContextVar[ResponseReservation]("response")
 
 @contextmanager
 def reserving_response(send_budget: SendBudget, address: str) -> Generator[ResponseReservation]:
-    """Set the `current_reservation` of this task for the block, and then release its bytes."""
+    """Set the `current_reservation` of this task for the block, and then release what it holds."""
     reservation = ResponseReservation(send_budget, address)
     _CURRENT_RESERVATION.set(reservation)
     try:
-        yield reservation
+        with reservation.held:
+            yield reservation
     finally:
         reservation.resize(0)
 

@@ -1,6 +1,7 @@
 """The state that all connections of one HTTP server share: limits, and what is in use."""
 
 import math
+import operator
 from collections.abc import Callable, Generator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
@@ -12,13 +13,14 @@ from hypercorn.trio.worker_context import WorkerContext
 
 from api.access.browser import CURRENT_HEADERS, has_own_login
 from api.access.counter import AddressCounter
-from api.access.pool import Pool, share_of
+from api.access.pool import Crowded, Pool, share_of
 from api.access.proxies import Sender
 from api.access.rules import Access
 from api.errors import Problem
 from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler, Reply
 from api.http.send_budget import SendBudget
+from api.http.slots import BodySlots
 from api.http.waiting import TOTAL, WaitingRoom
 from api.statistics import ServerStatistics
 from cluster.address import counted_address
@@ -30,10 +32,13 @@ from node.replication.waiting import AWAITED_RECORDS_MAX
 # How often `retry_waiting` wakes a connection that waits for a slot.
 SLOT_RETRY_S: Final = 0.5
 
-# A flood of connections must not displace a publisher at work. So a connection that was used within this time
-# yields only to its own address, unless its client repeats requests. A subscriber between two long polls does
-# not even yield to that.
+# Most clients do not repeat a post that crosses the close of its connection. So a connection that was used
+# within this time does not yield to a new one, unless its client repeats requests.
 IN_USE_S: Final = 2.0
+
+# A new connection waits this long before an idle one yields to it. At the start of a burst, a client's pool
+# opens new connections while it is about to use its idle ones.
+PATIENCE_S: Final = 0.25
 
 # A WebSocket may always hold this much, so that others cannot keep it from subscribing.
 HELD_BYTES_FREE: Final = 4096
@@ -60,7 +65,9 @@ class ServerState:
         also_plain: whether a port with a certificate also takes clients without TLS.
         idle: the connections between two requests, which a shutdown closes.
         kept: servers that share `statistics` count their connections together, so they must share this too.
-        large_answers: the answers above `SMALL_ANSWER_BYTES_MAX` that are being sent to readers.
+        large_bodies: the queue in front of `reserve_body`. It has half of the memory for bodies.
+        large_answers: the answers above `SMALL_ANSWER_BYTES_MAX` that are being sent to readers, and the
+            readers that wait for room.
         send_budget: the bytes of those answers.
         config, context: what hypercorn's classes need.
     """
@@ -90,11 +97,13 @@ class ServerState:
         self.connections_by_address = AddressCounter()
         self.subscribers_by_address = AddressCounter()
         self._refusals_logged = LogLimit()
+        self._crowding_logged = LogLimit()
         self.waiting = WaitingRoom()
         self.waiting_count = 0
         self._began_waiting = Wakeup()
         most = limits.bodies_bytes_max
         self._bodies = Pool("bytes of requests in memory", most, share_of(most, limits.body_bytes_max))
+        self.large_bodies = BodySlots("bytes of large bodies", most // 2, share_of(most // 2))
         most = limits.websocket_bytes_max
         one = limits.websocket_message_bytes_max
         self.websocket_bytes = Pool("bytes of WebSocket messages", most, share_of(most, one))
@@ -112,38 +121,74 @@ class ServerState:
     def add_connection(self, address: str | None) -> bool:
         """Count a new connection. Return False if the server or the address already has too many.
 
-        `address` is None for a trusted proxy, whose clients are counted by `add_client` with each request.
+        `address` is None for a trusted proxy, whose clients are counted with each request.
         """
         counts = self.statistics
-        if counts.connections_open >= self.limits.connections_max or self.full(None) is not None:
+        if (
+            counts.connections_open >= self.limits.connections_max
+            or self.full(None) is not None
+            or self.has_its_share(address)
+        ):
             counts.connections_refused += 1
             return False
-        if address is not None and not self.add_client(address):
-            return False
+        if address is not None:
+            self.connections_by_address.add(address)
         counts.connections_open += 1
         return True
 
+    @property
+    def _slots_taken(self) -> int:
+        """The connections without a feed, on all ports."""
+        return self.statistics.connections_open - self.statistics.connections_subscribed
+
+    @property
+    def _slots_max(self) -> int:
+        left = self.limits.connections_max - self.statistics.connections_subscribed
+        return min(left, self.limits.requests_max or left)
+
+    def has_its_share(self, address: str | None, is_at: Callable[[int, int], bool] = operator.ge) -> bool:
+        """Return whether an address may have no more connections. `is_at` compares a count with its limit.
+
+        Beyond its own limit an address may use spare slots, but it leaves half of all slots to the others.
+        """
+        limits = self.limits
+        if not address or (limits.requests_max and not is_at(self._slots_taken, self._slots_max // 2)):
+            return False
+        return is_at(self.connections_by_address.count(address), limits.connections_per_address_max)
+
     def full(self, address: str | None) -> str | None:
         """Return which limit leaves no slot for a request, as `WaitingRoom.wait` needs it."""
-        limits, counts = self.limits, self.statistics
-        if limits.requests_max is None:
+        if self.limits.requests_max is None:
             return None
-        if address and self.connections_by_address.count(address) >= limits.connections_per_address_max:
+        if self.has_its_share(address):
             return address
-        is_full = counts.connections_open - counts.connections_subscribed >= limits.requests_max
-        return TOTAL if is_full else None
+        return TOTAL if self._slots_taken >= self.limits.requests_max else None
 
-    def make_room(self, address: str | None) -> str | None:
-        """At a limit, close the connection that has been idle longest. Then return what `full` does."""
-        limits, own = self.limits, None if address is None else counted_address(address)
-        if address and self.connections_by_address.count(address) >= limits.connections_per_address_max:
+    def is_crowded(self, address: str | None) -> bool:
+        """Return whether an answer should end its connection, with `Connection: close`.
+
+        That holds in the last eighth of a limit. These slots then come free by themselves, so a new
+        connection waits only for a request in progress. A limit under 8 has no such slots.
+        """
+        if self.waiting_count and self.full(address) is not None:
+            return True
+        return _is_near(self._slots_taken, self._slots_max) or self.has_its_share(address, _is_near)
+
+    def make_room(self, address: str | None, *, is_patient: bool = False) -> str | None:
+        """At a limit, close the connection that has been idle longest. Then return what `full` does.
+
+        With `is_patient`, close only one whose client does not need it.
+        """
+        if address and self.has_its_share(address):
+            own = counted_address(address)
             self._close_longest_idle(
-                own, lambda slot: slot.counted == own and slot.subscriber is None and slot.state is self
+                lambda slot: slot.counted == own and slot.subscriber is None and slot.state is self,
+                is_patient,
             )
         elif self.full(None) is not None:
-            self._close_longest_idle(own, lambda slot: slot.subscriber is None)
-        elif self.statistics.connections_open >= limits.connections_max:
-            self._close_longest_idle(own, lambda slot: True)
+            self._close_longest_idle(lambda slot: slot.subscriber is None, is_patient)
+        elif self.statistics.connections_open >= self.limits.connections_max:
+            self._close_longest_idle(lambda slot: True, is_patient)
         return self.full(address)
 
     def make_room_to_subscribe(self, client: str, total_max: int, per_address_max: int) -> None:
@@ -151,23 +196,19 @@ class ServerState:
         if self.subscribers_by_address.count(client) >= per_address_max:
             own = counted_address(client)
             self._close_longest_idle(
-                own, lambda slot: slot.subscriber is not None and counted_address(slot.subscriber) == own
+                lambda slot: slot.subscriber is not None and counted_address(slot.subscriber) == own
             )
         elif self.statistics.connections_subscribed >= total_max:
-            self._close_longest_idle(None, lambda slot: slot.subscriber is not None)
+            self._close_longest_idle(lambda slot: slot.subscriber is not None)
 
-    def _close_longest_idle(self, own: str | None, is_counted: Callable[["ClientSlot"], bool]) -> None:
-        """Close a kept connection for a new one.
-
-        Args:
-            own: the `counted_address` of the new connection.
-            is_counted: whether a connection counts against the limit that is reached.
-        """
-        now_s = trio.current_time()
+    def _close_longest_idle(
+        self, is_counted: Callable[["ClientSlot"], bool], is_patient: bool = False
+    ) -> None:
+        """Close a kept connection for a new one. `is_counted` tells which count against the limit."""
+        unused_s = -math.inf if is_patient else trio.current_time() - IN_USE_S
         for slot, end in self.kept.items():
-            is_spare = slot.repeats_requests or now_s - slot.kept_s >= IN_USE_S
-            is_own = slot.counted == own and slot.subscriber is None
-            if (is_spare or is_own) and is_counted(slot) and end():
+            is_spare = slot.repeats_requests or slot.is_leaving or slot.kept_s <= unused_s
+            if is_spare and is_counted(slot) and end():
                 slot.close()
                 return
 
@@ -177,20 +218,31 @@ class ServerState:
             return []
         return [(b"dayfly-health", self._trouble().encode() or b"ok")]
 
+    @property
+    def has_room_to_wait(self) -> bool:
+        """Each connection that waits has a file open, and they must leave some to the others."""
+        counts, most = self.statistics, self.limits.connections_max
+        crowd = counts.connections_subscribed + self.waiting_count
+        return crowd < most * 3 // 4 and counts.connections_open + self.waiting_count < most
+
     async def wait_for_slot(self, address: str | None) -> None:
         """Wait while `full`, for at most `head_timeout_s`. The caller must check again."""
-        if self.full(address) is None:
+        if self.full(address) is None and not self.waiting.has_queue(address or TOTAL):
             return
         self.waiting_count += 1
         self._began_waiting.notify()
+        patient_until_s = trio.current_time() + PATIENCE_S
         try:
             with trio.move_on_after(self.limits.head_timeout_s):
-                await self.waiting.wait(address or TOTAL, lambda: self.make_room(address))
+                await self.waiting.wait(
+                    address or TOTAL,
+                    lambda: self.make_room(address, is_patient=trio.current_time() < patient_until_s),
+                )
         finally:
             self.waiting_count -= 1
 
     async def retry_waiting(self) -> None:
-        """Wake the first waiting connection now and then. If it finds a slot, it wakes the next.
+        """Wake the first connection of each queue now and then. If it finds a slot, it wakes the next.
 
         No release tells when an idle connection has outlived `IN_USE_S`, or another port has freed a slot.
         With a timer for each waiting connection, a flood of them would keep the node busy.
@@ -199,15 +251,15 @@ class ServerState:
             await self._began_waiting.take()
             while self.waiting_count:
                 await trio.sleep(SLOT_RETRY_S)
-                self.waiting.released(TOTAL)
+                self.waiting.retry()
 
     def log_refused_connection(self, address: str | None) -> None:
         """Log, at most once a minute, which limit has left no slot for a connection."""
         if not self._refusals_logged.allows(trio.current_time()):
             return
         limits = self.limits
-        if address and self.connections_by_address.count(address) >= limits.connections_per_address_max:
-            limit = f"{limits.connections_per_address_max} connections from one address"
+        if address and self.has_its_share(address):
+            limit = f"{self.connections_by_address.count(address)} connections from one address"
         elif self.full(None) is not None and limits.requests_max != limits.connections_max:
             limit = f"{limits.requests_max} requests at once"
         else:
@@ -224,13 +276,6 @@ class ServerState:
         self.waiting.released(TOTAL)
         if address is not None:
             self.remove_client(address)
-
-    def add_client(self, address: str) -> bool:
-        """Count an open connection against an address. Return False if the address has too many."""
-        if self.connections_by_address.add(address, self.limits.connections_per_address_max):
-            return True
-        self.statistics.connections_refused += 1
-        return False
 
     def remove_client(self, address: str) -> None:
         self.connections_by_address.remove(address)
@@ -256,10 +301,24 @@ class ServerState:
         # of a list, until the next garbage collection.
         problem.__traceback__ = None
         self.access.note_refusal(problem, path, trio.current_time)
+        if isinstance(problem, Crowded):
+            self._note_crowding(problem)
         reply = Reply.refusing(problem, path, self.access.ntfy_paths)
         if reply.status == 401 and has_own_login(CURRENT_HEADERS.get()):
             reply.headers["www-authenticate"] = 'Bearer realm="dayfly"'
         return reply
+
+    def _note_crowding(self, problem: Crowded) -> None:
+        """Count a refusal, and log it at most once a minute for each limit."""
+        self.statistics.requests_crowded += 1
+        if self._crowding_logged.allows(trio.current_time(), problem.detail):
+            slot = CURRENT_SLOT.get(None)
+            _log.warning(
+                "requests are refused; let clients send fewer at once, or use more nodes",
+                reason=problem.detail,
+                client=slot and slot.client,
+                refused=self.statistics.requests_crowded,
+            )
 
     @contextmanager
     def while_idle(self, scope: trio.CancelScope) -> Generator[None]:
@@ -312,8 +371,8 @@ class ClientSlot:
         subscriber: the address that it counts against as a subscriber.
         counted: the `counted_address` of the connection itself; None for a trusted proxy.
         expects_request: the current request only prepares the next, so the connection is not idle after it.
-        repeats_requests: the client does not need this connection for its next request. The Python client
-            repeats a request if its connection closes, and a refused reader has to try again anyway.
+        repeats_requests: the client repeats a request if its connection closes, as the Python client does.
+        is_leaving: the current answer has `Connection: close`, to free the slot.
         kept_s: when the connection last became idle.
     """
 
@@ -323,6 +382,7 @@ class ClientSlot:
         "expects_request",
         "holder",
         "is_closed",
+        "is_leaving",
         "kept_s",
         "repeats_requests",
         "sender",
@@ -338,18 +398,16 @@ class ClientSlot:
         self.counted = None if self._own is None else counted_address(self._own)
         self.expects_request = False
         self.repeats_requests = False
+        self.is_leaving = False
         self.kept_s = 0.0
         self.is_closed = False
 
     async def open(self) -> bool:
         """Count the new connection until `close`. Return False if there is no slot for it."""
         state = self.state
-        if state.make_room(self._own) is not None:
-            # Each of those who wait has a file open, and they must leave some to the others.
-            crowd = state.statistics.connections_subscribed + state.waiting_count
-            files = state.statistics.connections_open + state.waiting_count
-            if crowd < state.limits.connections_max * 3 // 4 and files < state.limits.connections_max:
-                await state.wait_for_slot(self._own)
+        if state.has_room_to_wait:
+            await state.wait_for_slot(self._own)
+        state.make_room(self._own)
         if state.add_connection(self.holder):
             return True
         state.log_refused_connection(self._own)
@@ -391,14 +449,14 @@ class ClientSlot:
 
     def awaiting(self, records: int) -> AbstractContextManager[None]:
         """Count records that wait for other nodes against the client. Entering raises Problem."""
-        return self.state.awaited.hold(self._client, records)
+        return self.state.awaited.hold(self.client, records)
 
     def note_refused_line(self, code: str, reason: str) -> None:
         """Log why a line of the client's batch was refused."""
-        self.state.access.note_refused_line(code, reason, self._client, trio.current_time())
+        self.state.access.note_refused_line(code, reason, self.client, trio.current_time())
 
     @property
-    def _client(self) -> str:
+    def client(self) -> str:
         return self.holder or self.subscriber or self.sender.plain_client
 
     async def resume(self) -> bool:
@@ -414,7 +472,8 @@ class ClientSlot:
         if self.state.full(self._own) is not None:
             return False
         self._unsubscribe()
-        if self._own is not None and self.state.add_client(self._own):
+        if self._own is not None:
+            self.state.connections_by_address.add(self._own)
             self.holder = self._own
         return True
 
@@ -424,25 +483,47 @@ class ClientSlot:
             self.state.statistics.connections_subscribed -= 1
             self.subscriber = None
 
-    def acquire(self, client: str) -> Problem | None:
+    async def acquire(self, client: str) -> Problem | None:
         """Begin a request. A refusal is a response, because a proxy turns a closed connection into 502."""
         if self.subscriber is not None and not self._resume_now():
-            return Problem("busy", "too many requests are in progress; try again soon", {"retry-after": "1"})
+            return Crowded("busy", "too many requests are in progress; try again soon", {"retry-after": "1"})
         if not self.sender.is_trusted:
             return None
         self.release()
-        if self.state.add_client(client):
-            self.holder = client
-            return None
-        most = self.state.limits.connections_per_address_max
-        detail = f"{most} requests at once are the maximum for one address; try again soon"
-        return Problem("too-many", detail, {"retry-after": "1"})
+        state = self.state
+        # While it waits, the connection has no slot. Otherwise one client's requests could take them all.
+        state.statistics.connections_open -= 1
+        try:
+            if state.has_room_to_wait and not self.repeats_requests:
+                state.waiting.released(TOTAL)
+                await state.wait_for_slot(client)
+            is_refused = state.has_its_share(client)
+        finally:
+            state.statistics.connections_open += 1
+        if is_refused:
+            state.statistics.connections_refused += 1
+            most = state.limits.connections_per_address_max
+            detail = f"{most} requests at once are the maximum for one address on a busy node; try again soon"
+            return Crowded("too-many", detail, {"retry-after": "1"})
+        state.connections_by_address.add(client)
+        self.holder = client
+        return None
+
+    def announces_close(self) -> bool:
+        """Decide whether the answer that begins now is the last on this connection, to free its slot."""
+        if self.subscriber is None and not self.expects_request and self.state.is_crowded(self._own):
+            self.is_leaving = True
+        return self.is_leaving
 
     def release(self) -> None:
         """End a request."""
         if self.sender.is_trusted and self.holder is not None:
             self.state.remove_client(self.holder)
             self.holder = None
+
+
+def _is_near(count: int, limit: int) -> bool:
+    return count > limit - limit // 8
 
 
 def _hypercorn_config(limits: HttpLimits) -> Config:

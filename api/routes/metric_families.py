@@ -158,11 +158,15 @@ def _http(counts: ServerStatistics) -> Iterator[Metric]:
         "cut": counts.connections_cut,
         "no-tls": counts.handshakes_failed,
     }
-    refused = {"unauthorized": counts.requests_unauthorized, "limited": counts.posts_limited}
+    refused = {
+        "unauthorized": counts.requests_unauthorized,
+        "limited": counts.posts_limited,
+        "crowded": counts.requests_crowded,
+    }
     yield metric("dayfly_http_connections", "Open connections of clients.", counts.connections_open)
     yield metric("dayfly_http_body_bytes", "Size of all request bodies in memory.", counts.body_bytes)
     yield metric("dayfly_http_ended_total", "Client connections that the node closed.", ended, "why")
-    yield metric("dayfly_http_turned_away_total", "Requests refused before they were read.", refused, "why")
+    yield metric("dayfly_http_turned_away_total", "Requests that were turned away.", refused, "why")
 
 
 def _upstream(counts: UpstreamStatistics) -> Iterator[Metric]:

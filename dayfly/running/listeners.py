@@ -24,6 +24,7 @@ from api import (
     fit_to_files,
     serve,
 )
+from api.access.pool import share_of
 from api.http.state import KeptConnections, ServerState
 from api.trouble import trouble_of
 from cluster.address import format_address
@@ -37,6 +38,9 @@ from node.node import Node
 from node.schema.node import UpstreamStatistics
 from node.settings.config import Config
 from node.settings.exposure import is_local_only
+
+# A low `--downloads-max` is not divided further, because a household behind one NAT may need all of it.
+DOWNLOADS_PER_ADDRESS_MIN = 32
 
 _log = Logger("dayfly.node")
 
@@ -121,6 +125,7 @@ def _limits(config: Config) -> HttpLimits:
         config.connections_max,
         requests_max=config.requests_max,
         downloads_max=config.downloads_max,
+        downloads_per_address_max=share_of(config.downloads_max, DOWNLOADS_PER_ADDRESS_MIN),
         attachment_bytes_max=config.attachment_max,
     )
 

@@ -120,14 +120,14 @@ def clients_of(node: NodeProcess) -> dict[str, int]:
 
 
 async def test_one_address_gets_no_more_than_its_share(node: NodeProcess) -> None:
-    """Of 100 connections from one address the node accepts 64 and closes the others after their wait.
+    """Of 292 connections from one address the node accepts 256 and closes the others after their wait.
     Clients at other addresses are still served."""
-    clients = [await RawClient.connect(node.port, "127.0.1.1") for _ in range(100)]
+    clients = [await RawClient.connect(node.port, "127.0.1.1") for _ in range(292)]
     try:
         for client in clients:  # An unfinished body keeps its slot for longer than the others wait.
             await client.say(post(b"x" * 40_000, "/v1/records")[:-1])
         await eventually(lambda: clients_of(node)["connections_refused"] == 36)
-        await eventually(lambda: clients_of(node)["connections_open"] == 65)  # with that of this request
+        await eventually(lambda: clients_of(node)["connections_open"] == 257)  # with that of this request
     finally:
         for client in clients:
             await trio.aclose_forcefully(client.stream)

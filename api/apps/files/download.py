@@ -5,7 +5,7 @@ Files are untrusted and share the dashboard's origin, so a browser must never ru
 
 import re
 from base64 import b64encode
-from contextlib import ExitStack, aclosing
+from contextlib import aclosing
 from hashlib import sha256
 from typing import Final
 from urllib.parse import quote
@@ -15,13 +15,14 @@ from quart import Response, request
 from api.access.client_location import ClientLocation
 from api.access.grant import current_grant
 from api.apps.files.ranges import requested_range
-from api.apps.files.slots import Slots
 from api.apps.series.visible import visible_value
 from api.errors import Problem
 from api.http.body import Live, LiveResponse, client_address
 from api.http.exchange import SendNow
 from api.http.limits import HttpLimits
 from api.http.reply import not_modified
+from api.http.response_reservation import current_reservation
+from api.http.slots import Slots
 from api.openapi.declare import BYTES, NOT_MODIFIED, TEXT, Parameter, ResponseDoc
 from api.routes.records import visible_record
 from node.apps.files.files import File
@@ -99,10 +100,11 @@ class Downloads:
             "downloads", limits.downloads_max, limits.downloads_per_address_max, "--downloads-max"
         )
 
-    async def answer(self, file: File, own_path: str = "") -> Response:
+    async def answer(self, file: File, own_path: str = "", *, may_wait: bool = True) -> Response:
         """Answer the current GET or HEAD request with a file. Raises Problem or FileError.
 
-        `own_path` names exactly this file, if the path of the request may mean another later.
+        `own_path` names exactly this file, if the path of the request may mean another later. Without
+        `may_wait`, a download that finds no slot is refused at once.
         """
         headers, size = _headers(file.manifest), file.manifest.size
         if own_path:
@@ -117,18 +119,15 @@ class Downloads:
             part = requested_range(sent.get("range"), sent.get("if-range"), headers["etag"], size)
         start, stop = (0, size) if part is None else (part.start, part.stop)
         if request.method == "GET":
-            with self._slots.one(address):
-                if elsewhere := await self.wait_for_byte(file, start, own_path):
-                    return elsewhere
-
-        slot = ExitStack()
-
-        def over(_cut: bool) -> None:
-            slot.close()
+            reservation = current_reservation()
+            with reservation.waiting() as wait_s:
+                await self._slots.wait(address, wait_s if may_wait else 0)
+            reservation.held.enter_context(self._slots.one(address))
+            if elsewhere := await self.wait_for_byte(file, start, own_path):
+                return elsewhere
 
         def begin(_: SendNow) -> Live:
-            slot.enter_context(self._slots.one(address))
-            return Live(read_pieces(self._files, file, start, stop), over)
+            return Live(read_pieces(self._files, file, start, stop), lambda _cut: None)
 
         response = LiveResponse(headers, begin)
         response.headers["content-length"] = str(stop - start)

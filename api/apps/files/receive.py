@@ -17,7 +17,6 @@ from quart import Response, request
 
 from api.access.grant import Grant, current_grant
 from api.apps.files.bodies import Form, FormFile, Read, StreamedBody
-from api.apps.files.slots import Slots
 from api.apps.series.values import check_name
 from api.errors import Problem
 from api.http.body import client_address
@@ -25,6 +24,7 @@ from api.http.exchange import Exchange
 from api.http.limits import HttpLimits
 from api.http.params import check_utf8
 from api.http.reply import media_type, warning_header
+from api.http.slots import Slots
 from api.openapi.declare import EXTENDED_RECORD
 from api.publish import Wait, accepted, begin_wait, require_saved, take_warning
 from api.routes.catching_up import require_ready

@@ -24,11 +24,12 @@ from api.apps.files.receive import (
     with_warning,
 )
 from api.apps.files.routes import FORM_BODY, VERSION
-from api.apps.files.slots import Slots
 from api.apps.legacy.broadcast import Broadcast
 from api.errors import Problem
 from api.http.body import client_address
+from api.http.exchange import Exchange
 from api.http.reply import json_response
+from api.http.slots import Slots
 from api.legacy_errors import BroadcasterAnswer
 from api.openapi.declare import JSON, NOT_MODIFIED, PLAIN, TEXT, ResponseDoc, operation
 from api.routes.catching_up import misses_need_ready
@@ -72,8 +73,10 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
     @_broadcast
     async def broadcast() -> Response:
         """Stream the files of an HTML form to external servers, and keep those that fit on the node."""
-        with broadcasts.one(client_address(request.scope)):
-            _require_form()
+        _require_form()
+        address = client_address(request.scope)
+        await broadcasts.wait(address, Exchange.of(request.scope).state.limits.upload_wait_s)
+        with broadcasts.one(address):
             return await Broadcast(receiver).answer()
 
     @routes.post("/upload")

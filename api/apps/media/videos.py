@@ -181,7 +181,9 @@ async def _answer_part(node: Node, downloads: Downloads, id: str, video: ReadyVi
         return _text(hls_master(video.encoded, bases, query), _HLS)
     rendition = next((r for r in video.encoded.renditions if name == f"{r.stem}.m3u8"), None)
     if rendition is None:
-        return await downloads.answer(_file(node, video, name))
+        # A player that got this URL from a manifest goes to one of the other nodes when it is refused.
+        can_fail_over = "result" in request.args and bool(other_nodes(node))
+        return await downloads.answer(_file(node, video, name), may_wait=not can_fail_over)
     file = _file(node, video, rendition.name)
     if elsewhere := await downloads.wait_for_byte(file, 0):
         return elsewhere

@@ -1,5 +1,6 @@
 """ntfy subscriptions and polls, over HTTP and WebSocket."""
 
+import math
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from typing import Final, NamedTuple
@@ -234,6 +235,8 @@ class TopicFeeds:
 
 def _poll_response(node: Node, wanted: WantedMessages, headers: dict[str, str]) -> Reply | Response:
     """Most polls have one chunk. Sent whole, it takes one write instead of two, and no task switch."""
+    if current_reservation().size_max < math.inf:  # A chunk that was taken could not wait for room.
+        return ListResponse(headers, _stored(node, wanted))
     first = wanted.feed.next_chunk()
     second = None if first is None else wanted.feed.next_chunk()
     taken = b"".join([chunk.data for chunk in (first, second) if chunk is not None])

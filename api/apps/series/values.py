@@ -17,7 +17,7 @@ from api.errors import Problem
 from api.feeds.encodings import record_view
 from api.http.params import Query, check_utf8, parse_limit
 from api.http.reply import json_response, not_modified
-from api.http.response_reservation import current_reservation, no_room
+from api.http.response_reservation import current_reservation
 from api.openapi.declare import JSON, TEXT
 from api.publish import (
     SLICE_LINES,
@@ -95,7 +95,8 @@ async def answer_value(node: Node, name: str) -> Response:
     before = _parse_rank(query.get("before"))
     if not is_on(query, "history"):
         return record_response(node, visible_value(node, name))
-    values = await _history_page(node, name, before, limit)
+    while (values := await _history_page(node, name, before, limit)) is None:
+        await current_reservation().wait_or_refuse()
     if not values and before is None:
         visible_value(node, name)  # says why
     views, more = page_of((record_view(node, value) for value in values), limit)
@@ -106,8 +107,8 @@ async def answer_value(node: Node, name: str) -> Response:
     return not_modified(headers) or json_response(page, headers)
 
 
-async def _history_page(node: Node, name: str, before: Rank | None, limit: int) -> list[Record]:
-    """Return the values that `page_of` may take, and one more if there is one."""
+async def _history_page(node: Node, name: str, before: Rank | None, limit: int) -> list[Record] | None:
+    """Return the values that `page_of` may take, and one more if there is one. Return None without room."""
     values: list[Record] = []
     chars = 0
     slices = TimeSlices()
@@ -118,7 +119,7 @@ async def _history_page(node: Node, name: str, before: Rank | None, limit: int) 
                 return values
             chars += len(record.raw)
         if not current_reservation().grow(chars):  # Other requests may run before the next slice.
-            raise no_room()
+            return None
         await slices.checkpoint()
     return values
 

@@ -1,6 +1,7 @@
 """Who the client of a request is, with and without a trusted proxy."""
 
 import http.client
+import select
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from ipaddress import ip_network
@@ -14,7 +15,7 @@ from api.access.rules import Access
 from node.client import Client
 from tests.api.live import live
 from tests.dayfly.commands import dayfly
-from tests.processes import NodeProcess, cluster, wait_until
+from tests.processes import NodeProcess, cluster
 
 TRUSTED = [ip_network(each) for each in ("127.0.0.1", "10.0.0.0/24", "fd00::/64")]
 
@@ -118,18 +119,23 @@ def test_an_untrusted_sender_cannot_change_its_address(node) -> None:
 
 def test_connections_count_against_the_client_of_the_open_request(node) -> None:
     with ExitStack() as stack:
-        pool = [stack.enter_context(connect(node)) for _ in range(70)]
+        pool = [stack.enter_context(connect(node)) for _ in range(270)]
         assert {ask(each, "GET", "/v1/node", "192.0.5.1") for each in pool} == {200}
         assert ask(pool[69], "POST", "/v1/records", "192.0.5.1", "x") == 201
+        # The proxy's idle connections have the spare slots, so the client gets only its own 64.
         stalls = {"x-forwarded-for": "192.0.5.1", "content-length": "9", "expect": "100-continue"}
         for each in pool[:64]:
             each.request("POST", "/topic", None, stalls)
             assert each.sock.recv(100).startswith(b"HTTP/1.1 100")
-        assert ask(pool[64], "GET", "/v1/node", "192.0.5.1") == 429
-        assert ask(pool[64], "POST", "/v1/records", "192.0.5.1", "x") == 429
+        for method, path in (("GET", "/v1/node"), ("POST", "/v1/records")):
+            pool[64].request(method, path, b"x", {"x-forwarded-for": "192.0.5.1", "prefer": "health"})
+            with pool[64].getresponse() as refusal:
+                assert (refusal.status, b"64 requests" in refusal.read()) == (429, True)
+        pool[66].request("POST", "/v1/records", b"x", {"x-forwarded-for": "192.0.5.1"})
         assert ask(pool[65], "GET", "/v1/node", "192.0.5.2") == 200
+        assert select.select([pool[66].sock], [], [], 0.1)[0] == []
         pool[0].close()
-        wait_until(lambda: ask(pool[64], "GET", "/v1/node", "192.0.5.1") == 200, "one is free", 10)
+        assert pool[66].getresponse().status == 201
 
 
 def test_nothing_from_the_address_of_a_proxy_is_local(node) -> None:

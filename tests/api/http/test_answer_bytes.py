@@ -3,6 +3,7 @@
 import json
 import sys
 from contextlib import aclosing, closing
+from dataclasses import replace
 
 import pytest
 import trio
@@ -12,6 +13,7 @@ from api.feeds.cursor import Position
 from api.http import send_budget
 from api.routes.listing import PAGE_BYTES_MAX
 from api.routes.selection import Selection, Turns
+from tests.api import rawhttp
 from tests.api.live import AUTO_LIMITS, live, make_node, post
 from tests.api.rawhttp import eventually
 
@@ -29,8 +31,8 @@ def little_room(monkeypatch):
     monkeypatch.setattr(send_budget, "SEND_BYTES_MAX", 15_000_000)
 
 
-def crowded():
-    return live(AUTO_LIMITS, FeedLimits.within(AUTO_LIMITS))
+def crowded(wait_s=0.05):
+    return live(replace(AUTO_LIMITS, upload_wait_s=wait_s), FeedLimits.within(AUTO_LIMITS))
 
 
 async def stall(it, target, *headers, source="127.0.0.1"):
@@ -77,6 +79,33 @@ async def test_large_answers_are_refused_while_stalled_readers_have_the_room(fir
         await stalled.reset()
         await it.server.all_closed()
         assert (await ask(it, "/v1/records/medium/1")).status == 200
+
+
+async def test_every_kind_of_large_answer_waits_for_room_unless_its_client_can_fail_over():
+    async with crowded(wait_s=600) as it:
+        post(it.node, HUGE, "huge/1")
+        post(it.node, "x" * 70_000, "medium/1")
+        for number in range(30):
+            post(it.node, "\x01" * 1000, f"topic/{number}")
+        value = rawhttp.post(b"x" * 70_000, "/v1/series/value").replace(b"POST", b"PUT")
+        assert (await (await it.server.client()).ask(value)).status == 201
+        stalled = await stall(it, "/v1/records/huge/1")
+        requests = [
+            ("/v1/records/medium/1", JSON),
+            ("/v1/records?prefix=medium/", JSON),
+            ("/v1/records?prefix=medium/", NDJSON),
+            ("/v1/series/value?history=1", JSON),
+            ("/topic/json?poll=1", JSON),
+        ]
+        waiting = [await it.get(*request) for request in requests]
+        for request in requests:
+            refusal = await ask(it, *request, "prefer: health")
+            assert (refusal.status, refusal.headers["connection"]) == (503, "close")
+        await stalled.reset()
+        for client in waiting:
+            answer = await client.answer()
+            assert (answer.status, len(answer.body) > 70_000) == (200, True)
+        assert it.server.statistics.requests_crowded == len(requests)
 
 
 @pytest.mark.heavy

@@ -14,7 +14,8 @@ from tests.api.small_apps import PlainApp
 
 @pytest.mark.parametrize("limit", ["connections_max", "connections_per_address_max", "requests_max"])
 @pytest.mark.also_https
-async def test_the_longest_idle_connection_is_closed(limit):
+async def test_the_longest_idle_connection_is_closed(limit, monkeypatch):
+    monkeypatch.setattr("api.http.state.IN_USE_S", 0)
     async with running(PlainApp(), HttpLimits(**{limit: 3})) as server:
         begun, recent, longest = [await server.client() for _ in range(3)]
         for client in (begun, recent, longest, recent):
@@ -28,7 +29,8 @@ async def test_the_longest_idle_connection_is_closed(limit):
 
 
 @pytest.mark.also_https
-async def test_an_address_at_its_limit_closes_only_its_own():
+async def test_an_address_at_its_limit_closes_only_its_own(monkeypatch):
+    monkeypatch.setattr("api.http.state.IN_USE_S", 0)
     async with running(PlainApp(), HttpLimits(connections_per_address_max=1)) as server:
         other, own = await server.client("127.0.0.2"), await server.client()
         await other.ask(GET)
@@ -103,7 +105,7 @@ async def test_an_idle_subscriber_yields_to_a_new_one(monkeypatch, connections_m
 
 
 @pytest.mark.parametrize(
-    "limits", [{"requests_max": 1}, {"requests_max": 9, "connections_per_address_max": 1}]
+    "limits", [{"requests_max": 1}, {"requests_max": 2, "connections_per_address_max": 1}]
 )
 async def test_an_idle_subscriber_stays_if_its_place_would_not_help(monkeypatch, limits):
     monkeypatch.setattr("api.http.state.IN_USE_S", 0)

@@ -59,7 +59,7 @@ async def test_a_refusal_is_freed_without_the_garbage_collector():
     """Its traceback holds a part of a list or the request's body, and a node seldom collects garbage."""
 
     def refusals():
-        return sum(type(each) is Problem for each in gc.get_objects())
+        return sum(issubclass(type(each), Problem) for each in gc.get_objects())
 
     foreign_post = rawhttp.post(b"x", "/v1/records", b"Origin: http://other.example")
     async with beside_stalled_reader() as (it, _):

@@ -9,8 +9,8 @@ from urllib.parse import quote
 import pytest
 import trio
 
-from api.apps.files.slots import Slots
 from api.errors import Problem
+from api.http.slots import Slots
 from tests.files import MIB, begin_request, noise, put, status_of
 from tests.foreign import javascript, need
 
@@ -191,18 +191,18 @@ def test_curl_uploads_nine_files_at_once(node, curl, tmp_path):
 
 
 @pytest.mark.also_https
-def test_six_uploads_run_and_the_seventh_waits(node):
+def test_nine_uploads_run_and_the_tenth_waits(node):
     with ExitStack() as stack:
         head = {"content_length": 1, "expect": "100-continue"}
-        running = [stack.enter_context(begin_request(node, f"PUT /v1/files/w{n}", **head)) for n in range(6)]
-        assert [status_of(client) for client in running] == [100] * 6
-        seventh = stack.enter_context(begin_request(node, "PUT /v1/files/w6", **head))
-        seventh.settimeout(0.2)
+        running = [stack.enter_context(begin_request(node, f"PUT /v1/files/w{n}", **head)) for n in range(9)]
+        assert [status_of(client) for client in running] == [100] * 9
+        tenth = stack.enter_context(begin_request(node, "PUT /v1/files/w9", **head))
+        tenth.settimeout(0.2)
         with pytest.raises(TimeoutError):
-            seventh.recv(1)
+            tenth.recv(1)
         running[0].sendall(b"x")
-        seventh.settimeout(10)
-        assert status_of(seventh) == 100
+        tenth.settimeout(10)
+        assert status_of(tenth) == 100
 
 
 async def test_the_wait_for_a_place_ends(autojump_clock):

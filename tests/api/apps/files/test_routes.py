@@ -226,14 +226,18 @@ def test_the_list_has_only_files_and_comes_in_pages(node: NodeProcess) -> None:
 
 
 @pytest.mark.also_https
-def test_too_many_downloads_get_429_until_one_ends(node: NodeProcess) -> None:
+def test_a_download_waits_for_a_slot_unless_its_client_can_fail_over(node: NodeProcess) -> None:
     with ExitStack() as clients:
         for _ in range(3):
             assert status_of(clients.enter_context(begin_request(node, "GET /v1/files/large"))) == 200
-        answer = node.ask("GET", "/videos/ten")
+        waiting = begin_request(node, "GET /videos/ten")
+        answer = node.ask("GET", "/videos/ten", prefer="health")
         assert (answer.status, answer.headers["retry-after"]) == (429, "2")
         assert answer.body.startswith(b"Too many requests\n3 downloads")
-    wait_until(lambda: node.ask("GET", "/videos/ten").status == 200, "a place is free")
+    with waiting:
+        assert status_of(waiting) == 200
+    node.wait_logged("3 downloads at once are the maximum")
+    assert b'dayfly_http_turned_away_total{why="crowded"} 1.0' in node.ask("GET", "/metrics").body
 
 
 @pytest.mark.heavy
