@@ -10,7 +10,7 @@ from typing import Literal, TypeVar
 from node.client import FileProgress
 from node.client.transfer import OnFileProgress
 
-# A node takes six uploads at once from one address. Several hide the round trips and share the disk's syncs.
+# A node takes nine uploads at once from one address. Several hide round trips and share the disk's syncs.
 WORKERS = 4
 
 _DRAW_S = 0.1
