@@ -538,6 +538,7 @@ class Client(BaseClient):
             NodeUnreachable: no node answered.
             OSError: the file cannot be read.
         """
+        from node.client.files.precheck import precheck
         from node.client.files.upload import FileMetadata, FileSender, UploadLocations
         from node.client.local_file import read_file, sent_name  # slow imports
         from node.client.transfer import FileTransfer
@@ -548,7 +549,9 @@ class Client(BaseClient):
         key_file = key_file or self._default_key_file
         metadata = FileMetadata(name, id, attributes or {}, ttl, key_file, version)
         transfer = FileTransfer(self.addresses, self._timeout_s, on_progress, self.transport)
-        with read_file(file, name, type, transfer, signed=key_file is not None) as local:
+        with read_file(
+            file, name, type, transfer, key_file is not None, partial(precheck, transfer)
+        ) as local:
             sender = FileSender(transfer, local, metadata, UploadLocations(resume_dir), wait, wait_s)
             return transfer.retry(sender.attempt)
 

@@ -6,7 +6,7 @@ import os
 import re
 import stat
 import tempfile
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -75,11 +75,17 @@ class LocalFile:
 
 @contextmanager
 def read_file(
-    source: str | Path | IO[bytes], name: str, type: str | None, transfer: FileTransfer, signed: bool = True
+    source: str | Path | IO[bytes],
+    name: str,
+    type: str | None,
+    transfer: FileTransfer,
+    signed: bool = True,
+    check_size: Callable[[int], None] | None = None,
 ) -> Generator[LocalFile]:
     """Open a file and compute its manifest. A pipe is spooled to a temporary file for the second pass.
 
     Unless `signed`, the manifest lacks the pages. They double the hashing, and only a signature needs them.
+    `check_size` can raise an exception before anything is read. It is not called for a pipe.
     """
     hasher = FileHasher(paged=signed)
     type = checked_type(name, type)
@@ -91,6 +97,8 @@ def read_file(
             size = stream.seek(0, os.SEEK_END) - stream.seek(start)
         except OSError:
             start, kept = 0, stack.enter_context(tempfile.TemporaryFile())
+        if size is not None and check_size is not None:
+            check_size(size)
         while block := stream.read(BLOCK_BYTES):
             hasher.update(block)
             if kept is not stream:

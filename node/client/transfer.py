@@ -2,7 +2,7 @@
 
 import time
 from collections import Counter
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Literal, TypeVar
 from urllib.parse import quote
@@ -127,6 +127,14 @@ class FileTransfer:
         own = [replace(node, http=self.address.node.rstrip("/")) for node in file.nodes[:1]]
         return replace(file, nodes=own + file.nodes[1:], cursor="")
 
+    def each_node(self) -> Iterator[NodeAddress]:
+        """Make each node the current one in turn, the best first."""
+        tried = list[NodeAddress]()
+        while address := self._transport.health.best(self._addresses, tried):
+            tried.append(address)
+            self.address = address
+            yield address
+
     def retry(self, attempt: Callable[[], _T]) -> _T:
         """Call `attempt` until it succeeds, failing over when a call makes no progress.
 
@@ -138,9 +146,7 @@ class FileTransfer:
         self._transport.health.check_best(self._addresses)
         while True:
             errors: list[RequestError] = []
-            tried = list[NodeAddress]()
-            while address := self._transport.health.best(self._addresses, tried):
-                tried.append(address)
+            for address in self.each_node():
                 while True:
                     self.address, before = address, self._furthest.total()
                     try:

@@ -37,6 +37,7 @@ from dayfly.cli.table import byte_size
 from node.client import BadOption, Client, FileProgress, FileView, NodeRefused, ReceivedRecord
 from node.client.files.batches import held_line, wait_query
 from node.client.files.folders import put_index
+from node.client.files.precheck import precheck
 from node.client.files.upload import (
     FileMetadata,
     FileSender,
@@ -153,6 +154,7 @@ class FolderSender:
         node = self._describe_node()
         if node is not None:
             self._check_count(node, outcome.count)  # before the hours that it takes to hash a whole disk
+        self._check_largest(node)
         self._hash_all(draw)
         self._list()
         self._plans = {name: self._plan(name) for name in self._read}
@@ -296,16 +298,27 @@ class FolderSender:
                 507, "no-room", f"{self._root} has {count_files(count)} to send; {why}; {advice}"
             )
 
+    def _check_largest(self, node: _NodeRoom | None) -> None:
+        """Refuse a folder with a file that can never fit. A file that cannot be read is only left out."""
+        files = sorted(self._tree.files.values(), key=lambda found: found.size, reverse=True)
+        largest = next((found.size for found in files if os.access(found.source, os.R_OK)), 0)
+        if node is not None and largest > node.files.bytes_max:
+            raise self._too_large(node, sum(found.size for found in files))
+        precheck(self._transfer(), largest)
+
     def _check_room(self, node: _NodeRoom) -> None:
         """Refuse what cannot fit. The bytes in use prove nothing: they include uploads that will resume."""
         changed = [name for name, plan in self._plans.items() if plan != "unchanged"]
         if self._may_read and changed:
             self._check_count(node, len(changed), sum(node.files.states.values()) - node.files.no_source)
         size = sum({manifest.sha256: manifest.size for manifest, _ in self._read.values()}.values())
+        if size > node.files.bytes_max:
+            raise self._too_large(node, size)
+
+    def _too_large(self, node: _NodeRoom, size: int) -> NodeRefused:
         most = node.files.bytes_max
-        if size > most:
-            why = f"{self._root} has {byte_size(size)}, and the node's --files-max is {byte_size(most)}"
-            raise NodeRefused(507, "no-room", f"{why}; raise it, or send less")
+        why = f"{self._root} has {byte_size(size)}, and the node's --files-max is {byte_size(most)}"
+        return NodeRefused(507, "no-room", f"{why}; raise it, or send less")
 
     def _upload_all(self, draw: OnFileProgress | None) -> None:
         listed = self._waits.list_files() if "unchanged" in self._plans.values() else {}

@@ -210,7 +210,7 @@ class FileSender:
             self._post_if_held()
             return self._put_or_renew()
         is_held = not is_there and self._post_if_held()
-        tus = TusUpload(self._ask, self.file.manifest.size)
+        tus = tus_upload(self.transfer, self.file.manifest.size)
         query = {"id": self.metadata.id} | self._mode_and_time()
         if self._needs_others():
             # The other nodes are asked to fetch the file, but the response does not wait for them.
@@ -222,7 +222,7 @@ class FileSender:
         tus.location = self.locations.get(key)
         if not (is_there or is_held):
             if (offset := tus.offset()) is None:
-                self._begin(tus, path, headers)
+                begin_upload(tus, path, manifest.name, manifest.type, headers)
                 self.locations.put(key, tus.location)
             try:
                 tus.finish(offset or 0, self._blocks(offset or 0))
@@ -348,15 +348,6 @@ class FileSender:
             return refused.code == "retracted"
         return False
 
-    def _begin(self, tus: TusUpload, path: str, headers: Mapping[str, str]) -> None:
-        try:
-            tus.begin(path, self.file.manifest.name, self.file.manifest.type, headers)
-        except NodeRefused as refused:
-            if refused.subcode != "files-max":
-                raise
-            # tus wants 413 for a file that can never fit. Callers of `Client.send` rely on `no-room`.
-            raise NodeRefused(507, "no-room", str(refused).partition(": ")[2]) from None
-
     def _needs_others(self) -> bool:
         return self.wait not in (None, 1)
 
@@ -397,12 +388,6 @@ class FileSender:
         is_listed = any(file.id == self.metadata.id for file in view.files)
         return bool(view.unreadable) or (name in view.named and not is_listed)
 
-    def _ask(
-        self, method: str, path: str, body: Iterable[bytes] | None, headers: Mapping[str, str]
-    ) -> Message:
-        with self.transfer.ask(method, path, body, headers) as response:
-            return response.headers
-
     def _blocks(self, offset: int) -> Iterator[bytes]:
         name, size = self.file.manifest.name, self.file.manifest.size
         self.transfer.report(FileProgress("upload", offset, size))
@@ -420,6 +405,26 @@ class FileSender:
 
     def _wait_for_nodes(self) -> FileView:
         return wait_for_nodes(self.transfer, self.metadata.id, self.wait, self.wait_s, Counter[str]())
+
+
+def tus_upload(transfer: FileTransfer, size: int) -> TusUpload:
+    """Return an upload to the current node, which has not begun."""
+
+    def ask(method: str, path: str, body: Iterable[bytes] | None, headers: Mapping[str, str]) -> Message:
+        with transfer.ask(method, path, body, headers) as response:
+            return response.headers
+
+    return TusUpload(ask, size)
+
+
+def begin_upload(tus: TusUpload, path: str, name: str, type: str, headers: Mapping[str, str]) -> None:
+    try:
+        tus.begin(path, name, type, headers)
+    except NodeRefused as refused:
+        if refused.subcode != "files-max":
+            raise
+        # tus wants 413 for a file that can never fit. Callers of `Client.send` rely on `no-room`.
+        raise NodeRefused(507, "no-room", str(refused).partition(": ")[2]) from None
 
 
 def as_uploaded(file: FileView, transfer: FileTransfer) -> FileView:
