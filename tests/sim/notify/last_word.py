@@ -317,6 +317,8 @@ class CalmLastWordRun(LastWordRun):
 
     def run(self):
         totals = super().run()
+        for host in self.house.first:
+            host.require_no_trouble()
         corrections = [record for record in self.receiver.records() if record.digest not in self.world.posted]
         # A check that is defined anew before its end is sent is up, and the correction says so.
         ends = {back_text(name) for name in self._retracted}

@@ -105,6 +105,7 @@ class CalmRun(Run):
             raise Violation(f"twice: {self.receiver.texts()}")
         alone = [each.records[0] for each in self.receiver.got["phone"] if each.message.record]
         for host in self.cluster.first:
+            host.require_no_trouble()
             places = [self.cluster.posts.index(r) for r in alone if self._origins[r.digest] is host]
             if places != sorted(places):
                 raise Violation(f"out of order: {places}")
