@@ -181,6 +181,8 @@ def refusal_problem(
 
 
 def file_problem(error: FileError) -> Problem:
+    """Return the response to a request that has finally failed with this error, and note that failure."""
+    error.note_failure()
     headers = {"retry-after": "5"} if error.code in ("no-source", "busy") else {}
     return refusal_problem(error.code, error.detail, headers)
 

@@ -147,12 +147,13 @@ class Site:
     """A closed cluster. Its first node adds a webhook as the destination, and the others join that node.
 
     Attributes:
-        url: of a server that takes every request, such as a `--target` needs.
+        url: of the destination's server. Its path `/target` serves as a `--target`.
+        target_status: the answer of that target.
     """
 
     def __init__(self, folder, monkeypatch):
         self.folder, self.clock, self.machines = folder, VirtualClock(), []
-        self._messages = []
+        self._messages, self.target_status = [], 200
         self._epoch_s = time.time()
         monkeypatch.setattr("node.process.clock.time", SimpleNamespace(time_ns=self._time_ns))
         # OpenSSL checks the certificates of peers by the real clock.
@@ -203,7 +204,8 @@ class Site:
             body, more = body + event.get("body", b""), event.get("more_body")
         if scope["path"] == "/hook":
             self._messages.append(json.loads(body)["raw"])
-        await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"0")]})
+        status = self.target_status if scope["path"] == "/target" else 200
+        await send({"type": "http.response.start", "status": status, "headers": [(b"content-length", b"0")]})
         await send({"type": "http.response.body", "body": b""})
 
     def running(self):

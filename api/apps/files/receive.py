@@ -18,7 +18,7 @@ from quart import Response, request
 from api.access.grant import Grant, current_grant
 from api.apps.files.bodies import Form, FormFile, Read, StreamedBody
 from api.apps.series.values import check_name
-from api.errors import Problem
+from api.errors import Problem, file_problem
 from api.http.body import client_address
 from api.http.exchange import Exchange
 from api.http.limits import HttpLimits
@@ -369,10 +369,10 @@ def naming_stored(received: Sequence[ReceivedFile]) -> Generator[None]:
         if not received:
             raise
         which = "the first file is" if len(received) == 1 else f"the first {len(received)} files are"
-        headers = error.headers if isinstance(error, Problem) else {}
-        problem = Problem(error.code, f"{error.detail}; {which} stored", headers)
+        cause = error if isinstance(error, Problem) else file_problem(error)
+        problem = Problem(cause.code, f"{cause.detail}; {which} stored", cause.headers)
         problem.stored = tuple(file.record.id for file, *_ in received)
-        problem.expires_at = error.expires_at if isinstance(error, Problem) else 0
+        problem.expires_at = cause.expires_at
         raise problem from None
 
 

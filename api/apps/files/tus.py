@@ -286,7 +286,8 @@ class _Tus:
         uploads = self._receiver.node.uploads
         uploads.files.check_on()
         if size > uploads.size_max:
-            uploads.files.room.note_refusal(uploads.files.room.limit_for(size))  # The disk may be the cause.
+            room = uploads.files.room
+            room.note_failure(room.limit_for(size), size)  # The disk may be the cause.
             most = f"this node takes at most {uploads.size_max} bytes (--files-max, and 1 TiB for a file)"
             raise Problem("too-large", f"a file of size {size} does not fit: {most}", subcode="files-max")
 

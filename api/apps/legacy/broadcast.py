@@ -52,7 +52,7 @@ class _Passed(msgspec.Struct, frozen=True):
     """A file that the node did not keep."""
 
     name: str
-    reason: str
+    no_room: FileError
     results: list[TargetView]
 
 
@@ -84,7 +84,9 @@ class Broadcast:
         message = f"{failed} of {len(results)} failed" if failed else "ok"
         if self._passed:
             names = ", ".join(passed.name for passed in self._passed)
-            message += f"; the node has not kept {names}: {self._passed[0].reason}"
+            message += f"; the node has not kept {names}: {self._passed[0].no_room.detail}"
+            if status == 507:
+                self._passed[-1].no_room.note_failure()
         headers = {"content-type": JSON} | ({"location": file_path(files[0].record.id)} if files else {})
         response = json_response(
             BroadcasterAnswer(status, message, data, not self._passed, self._ids), headers
@@ -112,18 +114,18 @@ class Broadcast:
             posted = replace(posted, id=new_id(self._node.wall_ms()))
         size_max, is_here = form.part_bytes_max(request.content_length), form.has_whole_part
         with ExitStack() as stack:
-            upload, reason = None, ""
+            upload, no_room = None, None
             try:
                 self._node.uploads.check_space(size_max or 0)
             except FileError as error:
-                reason = _lack_of_room(error, is_signed)
+                no_room = _lack_of_room(error, is_signed)
             try:
-                if reason:
+                if no_room:
                     self._receiver.check(posted, None)
                 else:
                     upload = stack.enter_context(await self._receiver.begin(posted, None))
             except FileError as error:
-                reason = _lack_of_room(error, is_signed)
+                no_room = _lack_of_room(error, is_signed)
             if upload and is_signed:
                 await copy(form.read, upload)
                 upload.posted = posted_file(posted.id, *part, await files.fields())
@@ -136,24 +138,25 @@ class Broadcast:
             transfer = stack.enter_context(closing(self._node.targets.transfer(*about, upload)))
             if not is_here:
                 transfer.start()
-            reason = await _copy(head, files, transfer, upload) or reason
-            if reason and not transfer.tee.readers:
+            no_room = await _copy(head, files, transfer, upload) or no_room
+            if no_room and not transfer.tee.readers:
                 self._is_lost = True
             else:
                 posted = posted_file(posted.id, *part, await files.fields())
-            await self._finish(posted, transfer, None if reason else upload, reason)
+            await self._finish(posted, transfer, upload, no_room)
 
     async def _finish(
-        self, posted: PostedFile, transfer: Transfer, upload: Upload | None, reason: str
+        self, posted: PostedFile, transfer: Transfer, upload: Upload | None, no_room: FileError | None
     ) -> None:
-        if upload:
+        if no_room is None:
+            assert upload is not None
             upload.posted = posted
             async with transfer.tee.moving:
                 self._keep(await self._receiver.publish(upload, forward=transfer.keep))
             return
         self._receiver.permitted(posted)
         results = await transfer.finish()
-        self._passed.append(_Passed(posted.name, reason, results))
+        self._passed.append(_Passed(posted.name, no_room, results))
         self._ids.append(transfer.id)
         self._is_lost = all(result.status != 200 for result in results)
 
@@ -162,19 +165,19 @@ class Broadcast:
         self._ids.append(received.file.record.id)
 
 
-async def _copy(data: bytes, files: FormFiles, transfer: Transfer, upload: Upload | None) -> str:
+async def _copy(data: bytes, files: FormFiles, transfer: Transfer, upload: Upload | None) -> FileError | None:
     """Copy `data` and the rest of the file. If the spool overflows, return why."""
     tee = transfer.tee
-    reason = ""
-    while upload and data and not reason:
+    no_room = None
+    while upload and data and not no_room:
         try:
             await upload.write(data)
         except FileError as error:
-            reason = _lack_of_room(error, False)
+            no_room = _lack_of_room(error, False)
         else:
             tee.note_spooled(upload.offset)
             data = await files.form.read()
-    if reason or not upload:
+    if no_room or not upload:
         transfer.start(everywhere=True)
     while data and tee.readers:
         await tee.write(data)
@@ -182,13 +185,14 @@ async def _copy(data: bytes, files: FormFiles, transfer: Transfer, upload: Uploa
             tee.path = None
             upload.discard()
         data = await files.form.read()
-    return reason
+    return no_room
 
 
-def _lack_of_room(error: FileError, must_fit: bool) -> str:
+def _lack_of_room(error: FileError, must_fit: bool) -> FileError:
     if error.code != "no-room" or must_fit:
         raise error
-    return error.detail
+    # The traceback would keep this file's buffers until the end of the request.
+    return FileError(error.code, error.detail, error.note_failure)
 
 
 def _merged(results: list[TargetView]) -> list[TargetView]:

@@ -70,6 +70,7 @@ class Attachments:
                     upload.posted = replace(posted, id=new_id())
                     return await self._receiver.publish(upload, to_targets=True)
         except FileError as error:
+            error.note_failure()
             raise Problem(error.code, error.detail, ntfy=40014 if error.code == "files-off" else 0) from None
 
     async def hand_off(self, file: File) -> bool:

@@ -35,8 +35,10 @@ ROOM_FACTOR: Final = 3
 # The end of the file name that goes into an id. A character has up to 4 bytes, and an id up to 256.
 _NAME_CHARS_MAX: Final = 32
 
-# A full node still begins an upload that may repeat one of its files. This digest says that it repeats none.
-_UNKNOWN_BYTES: Final = {"repr-digest": f"sha-256=:{b64encode(bytes(32)).decode()}:"}
+# A full node still begins an upload that may repeat one of its files. These digests say that it repeats none.
+# A node counts a refusal as a failure, which rings, unless the digest is all zeros.
+_ONLY_ASKING: Final = bytes(32)
+_STUCK_IF_REFUSED: Final = b"\xff" * 32
 
 
 class NoRoom(Failure):
@@ -95,7 +97,8 @@ class Intake:
 
         `unfinished` has the sizes of the other videos that wait for their qualities.
         """
-        errors = self._refusals(size)
+        # While other videos are unfinished, their end will make room.
+        errors = self._refusals(size, _ONLY_ASKING if unfinished else _STUCK_IF_REFUSED)
         if errors and all(isinstance(each, NodeRefused) and each.subcode == "files-max" for each in errors):
             raise DeadLetter(str(errors[0]))
         if errors:
@@ -103,7 +106,7 @@ class Intake:
             if any(isinstance(each, NodeRefused) and each.code == "no-room" for each in errors):
                 raise NoRoom(reason)
             raise Failure(reason)
-        if unfinished and self._refusals(ROOM_FACTOR * (size + sum(unfinished))):
+        if unfinished and self._refusals(ROOM_FACTOR * (size + sum(unfinished)), _ONLY_ASKING):
             raise NoRoom("the cluster's room is kept for the videos that it encodes; see --files-max")
 
     def send(self, stored: "StoredObject") -> FileView:
@@ -121,7 +124,7 @@ class Intake:
         with naming(self._bucket):
             return transfer.retry(attempt)
 
-    def _refusals(self, size: int) -> list[NodeRefused | NodeUnreachable]:
+    def _refusals(self, size: int, digest: bytes) -> list[NodeRefused | NodeUnreachable]:
         """Return why each node would not take a file of this size, or nothing if one would.
 
         This begins an upload with tus and ends it at once. Unlike `/v1/node`, that works with any token.
@@ -133,11 +136,12 @@ class Intake:
             with transfer.ask(method, path, body, headers) as response:
                 return response.headers
 
+        declared = {"repr-digest": f"sha-256=:{b64encode(digest).decode()}:"}
         errors: list[NodeRefused | NodeUnreachable] = []
         for transfer.address in client.transport.health.order(client.addresses):
             upload = TusUpload(ask, max(size, 1))  # An empty upload would be published at once.
             try:
-                upload.begin("/v1/uploads", "", "", _UNKNOWN_BYTES)
+                upload.begin("/v1/uploads", "", "", declared)
             except (NodeRefused, NodeUnreachable) as error:
                 errors.append(error)
                 continue

@@ -146,7 +146,7 @@ class Batch:
             if item.result is None and item.digest not in reserved:
                 try:
                     reservation = Reservation()
-                    with self._uploads.files.room.noting_refusal(item.size), disk_errors():
+                    with self._uploads.files.room.taking(item.size):
                         self._copies.grant(reservation, item.size)
                     reserved[item.digest] = reservation
                 except FileError as error:

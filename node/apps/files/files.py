@@ -110,7 +110,7 @@ class Files:
         self.copies = Copies(
             blob_store, self.swarm, self._recount, keep_all=self.mode == "all", is_named=self._is_saved
         )
-        self.room = Room(blob_store)
+        self.room = Room(blob_store, lambda: len(self._followed) >= FILES_MAX)
         self._ttl_ms = config.ttl_ms
         self._store = store
         self._cluster = cluster
@@ -160,6 +160,7 @@ class Files:
             self._returned[key] = None
             self._returned_wakeup.notify()
         elif id not in self._followed and not self.make_space():
+            self._left_out = True
             return
         if self.mode != "off":
             self._followed[id] = file, self.copies.add(id, file.manifest)
@@ -185,7 +186,6 @@ class Files:
 
     def make_space(self) -> bool:
         """Return whether one more file can be tracked. At the limit, drop one of which nobody has data."""
-        self._left_out |= len(self._followed) >= FILES_MAX
         while len(self._followed) >= FILES_MAX and self._unproven:
             id, _ = self._unproven.popitem(last=False)
             availability = self._followed[id][1].availability
@@ -195,6 +195,7 @@ class Files:
                 or availability.content in self.copies.kept
             ):
                 self._forget(id)
+                self._left_out = True
         return len(self._followed) < FILES_MAX
 
     def is_whole(self, content: bytes) -> bool:

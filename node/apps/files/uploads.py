@@ -40,6 +40,9 @@ RESUMABLE_MAX = 256
 # An unfinished upload is deleted this long after its latest bytes.
 RESUMABLE_MS = 3_600_000
 
+# No file has this SHA-256. A client begins an upload with it to ask whether there is room.
+_QUESTION = "0" * 64
+
 
 class PostedFile(msgspec.Struct, frozen=True):
     """What a client sends with a file; see also `PostedRecord`. Stored as part of `_Note`.
@@ -168,17 +171,12 @@ class Upload:
 
     def expect(self, length: int) -> None:
         """Reserve disk space for a file of `length` bytes. Raises FileError."""
-        with self._uploads.files.room.noting_refusal(length):
-            self.reserve(length)
-
-    def reserve(self, length: int) -> None:
-        """Like `expect`, for a caller that may accept the upload even if it does not fit."""
-        self._reserve(length)
+        with self._uploads.files.room.taking(length):
+            self._reserve(length)
         self.length = length
 
     def _reserve(self, size: int) -> None:
-        with disk_errors():
-            self._copies.grant(self.reservation, size)
+        self._copies.grant(self.reservation, size)
 
     async def sync(self) -> None:
         """Make the offset of a resumable upload survive a restart, even in a cancelled task.
@@ -204,7 +202,7 @@ class Upload:
                 "too-large", f"the upload has more than the {self.length} bytes that you announced"
             )
         # An upload of unknown length that has taken half the quota may be one that can never fit.
-        with self._uploads.files.room.noting_refusal(self.length or 2 * size), disk_errors():
+        with self._uploads.files.room.taking(self.length or 2 * size):
             if size > self.reservation.size:
                 self._reserve(size)
             await self._copies.on_disk(self._spool.append, data)
@@ -267,7 +265,7 @@ class Upload:
 
     async def _finish(self, manifest: Manifest) -> None:
         if self.length is None and not self.offset:  # An empty file also takes inodes.
-            self._reserve(0)
+            self.expect(0)
         with disk_errors():
             await self._copies.on_disk(
                 self._spool.finish, self._copies.blob_store.new_folder(manifest.content.hex())
@@ -296,8 +294,7 @@ class _Repetition(Upload):
         copy = self._held.find(manifest.size, manifest.sha256)
         is_intact = copy is not None and await self._held.verified([copy])
         if copy is None or not is_intact or not self._held.is_usable(copy):
-            with self._uploads.files.room.noting_refusal(manifest.size):
-                raise self._no_room
+            raise self._no_room
 
     async def _adopt(self, content: Content) -> None:
         self._held.keep(content)
@@ -327,6 +324,14 @@ class Uploads:
 
         Raises FileError if it does not fit, unless it may turn out to be among the `held` bytes.
         """
+        try:
+            return await self._begin(posted, length, held)
+        except FileError as error:
+            if posted.sha256 == _QUESTION:  # A "no" to a question is not a failure.
+                raise FileError(error.code, error.detail) from None
+            raise
+
+    async def _begin(self, posted: PostedFile, length: int | None, held: HeldBytes | None) -> Upload:
         self.files.check_on()
         await self.opened.wait()
         self._check_count()
@@ -336,10 +341,9 @@ class Uploads:
             upload = undo.enter_context(Upload(self, posted, spool))
             try:
                 if length is not None:
-                    upload.reserve(length)
+                    upload.expect(length)
             except FileError as error:
                 if held is None or length is None or held.find(length, posted.sha256) is None:
-                    self.files.room.note_refusal(self.files.room.limit_for(length or 0))
                     raise
                 return _Repetition(self, posted, length, held, error)
             with disk_errors():
@@ -364,7 +368,7 @@ class Uploads:
     def check_space(self, length: int) -> None:
         """Raise FileError if this node cannot store `length` more bytes of files."""
         self.files.check_on()
-        with self.files.room.noting_refusal(length), disk_errors():
+        with self.files.room.taking(length):
             self.files.copies.grant(reservation := Reservation(), length)
         self.files.copies.blob_store.release(reservation)
 
@@ -468,8 +472,7 @@ class Uploads:
 
     def _check_count(self) -> None:
         if not self.files.make_space():
-            self.files.room.note_refusal("count")
-            raise FileError("no-room", TOO_MANY_FILES)
+            raise self.files.room.error(TOO_MANY_FILES, "count", 0)
 
 
 def check_digest(posted: PostedFile, sha256: str) -> None:

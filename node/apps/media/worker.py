@@ -153,6 +153,7 @@ class Worker:
             with self.encodings[job].scope:
                 outcome = self._reuse(job, claim) or await self._encode(job, claim)
         except FileError as error:
+            error.note_failure()
             outcome = GaveUp("no-room", f"cannot store the result: {error.detail}")
         except OSError as error:
             outcome = GaveUp("encoder-failed", f"cannot use the disk: {error.strerror}")

@@ -215,11 +215,15 @@ def _kind_of(entry: Entry) -> str:
 class FileRoom(Protocol):
     lacking: FileLimit | None
 
-    def take_refusal(self) -> FileLimit | None: ...
+    def take_refusal(self) -> tuple[FileLimit, int | None] | None: ...
+    def has_room(self, size: int) -> bool: ...
 
 
 class FilesCheck:
     """Finds that a node which is to keep all files lacks room for them.
+
+    A refusal is a finding for `FILES_CALM_S`. While the refused file would fit, that finding is a warning of
+    the same kind: the status is fine at once, and a node that hovers at its limit still rings only once.
 
     Args:
         bytes_max: the setting `--files-max`, or None for `auto`.
@@ -232,7 +236,7 @@ class FilesCheck:
         self._room = room
         self._clock = clock
         quota = f"--files-max {bytes_max or 'auto'}"
-        self._texts: dict[FileLimit | None, str] = {
+        self._texts: dict[FileLimit, str] = {
             "quota": f"lacks room for files: its {quota} is used up; "
             "retract files, or restart it with a higher --files-max or with --files on-demand",
             "disk": "lacks room for files: its disk takes no more; "
@@ -240,17 +244,26 @@ class FilesCheck:
             "count": f"lacks room for files: it has {count_max:,}; "
             "retract files, or send archives, because --files-max and --files on-demand keep that limit",
         }
-        self._refused_s = -inf
-        self._refused_text = ""
-        # The time of a refusal is not saved, so the wait begins anew, unless `--files-max` has changed.
+        self._warning = f"recently lacked room for a file ({quota}); if one was refused, send it again"
+        self._refused: tuple[FileLimit, int | None] | None = None
+        # A refusal is not saved, so its wait begins anew as a warning, unless `--files-max` has changed.
         held = health.held(FILES)
-        if held is not None and held.text in self._texts.values():
-            self._refused_s, self._refused_text = clock().s, held.text
+        is_resumed = held is not None and held.text in (*self._texts.values(), self._warning)
+        self._refused_s = clock().s if is_resumed else -inf
 
     def __call__(self) -> Iterator[HealthFinding]:
         now_s = self._clock().s
-        if limit := self._room.take_refusal():
-            self._refused_s, self._refused_text = now_s, self._texts[limit]
-        text = self._refused_text if now_s < self._refused_s + FILES_CALM_S else ""
-        if text := self._texts.get(self._room.lacking, text):
-            yield HealthFinding(FILES, text, False, "out of room for files")
+        if refused := self._room.take_refusal():
+            self._refused_s, self._refused = now_s, refused
+        is_recent = now_s < self._refused_s + FILES_CALM_S
+        if limit := self._room.lacking or (self._refusing() if is_recent else None):
+            yield HealthFinding(FILES, self._texts[limit], False, "out of room for files")
+        elif is_recent:
+            yield HealthFinding(FILES, self._warning, False, is_warning=True)
+
+    def _refusing(self) -> FileLimit | None:
+        """Return the limit of the last refusal, unless that file would fit now."""
+        if self._refused is None:
+            return None
+        limit, size = self._refused
+        return limit if size is None or not self._room.has_room(size) else None

@@ -100,27 +100,32 @@ async def test_qualities_and_running_encoders_end_with_their_original(
         await site.until(lambda: not any(tmp_path.glob("dayfly-files-*/*-*")))
 
 
+@pytest.mark.alarm(rings="files")
 async def test_a_result_that_does_not_fit_names_the_limit_and_leaves_nothing(tmp_path, monkeypatch):
     # A node that is short of space leaves a job to others for this long.
     monkeypatch.setattr("node.apps.media.jobs.LAST_RESORT_S", 1.0)
-    async with running(tmp_path, files_max=str(len(clip("plain.mp4")) + 150_000)) as site:
+    async with running(tmp_path, files="all", files_max=str(len(clip("plain.mp4")) + 150_000)) as site:
         job = await site.upload(clip("plain.mp4"))
         await site.until_failed(job, 1)
         assert "--files-max" in site.videos.describe(job).detail
+        await site.until(lambda: site.node.health.held("files"))
         await site.until(lambda: len(site.node.files.living()) == 1)
 
 
+@pytest.mark.alarm(silent="files")
 async def test_a_result_waits_for_room_that_an_upload_holds_for_a_moment(tmp_path):
     async with running(tmp_path, files_max="50MB") as site:
         job = await site.upload(clip("plain.mp4"))
         blob_store = site.node.files.copies.blob_store
-        refused = trio.Event()
-        site.node.files.room.note_refusal = lambda limit: refused.set()
+        refused, room = trio.Event(), site.node.files.room
+        room.limit_for = lambda size: refused.set() or "quota"
         with await site.node.uploads.begin(PostedFile("", ""), blob_store.bytes_max - blob_store.bytes):
             with trio.fail_after(150):
                 await refused.wait()
         await site.until(lambda: site.videos.ready(job) or site.videos.describe(job).tries[0].code)
         assert site.videos.ready(job)
+        assert room.take_refusal() is None
+        assert site.node.health.own == ()
 
 
 async def test_a_second_upload_needs_no_encoder_and_outlives_the_first(tmp_path: Path) -> None:

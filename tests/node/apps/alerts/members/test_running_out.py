@@ -1,5 +1,6 @@
 """When the warnings of what runs out begin and end, also across a restart."""
 
+import errno
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -17,6 +18,7 @@ from node.apps.alerts.members.health_checks import StoreCheck
 from node.apps.alerts.members.running_out import FilesCheck, TokenCheck, certificate_findings
 from node.apps.alerts.status.troubles import shown_troubles, trouble_warning
 from node.apps.files.room import Room
+from node.schema.file_error import FileError
 from node.settings.self_signed import expiry_of, new_private_key, self_signed
 from storage import StoreLimits, open_store
 from storage.files import BlobStore
@@ -237,20 +239,30 @@ def test_refused_files_are_one_trouble_that_outlasts_a_restart_with_the_same_lim
         return health
 
     def refuse(minutes, size):
-        room.note_refusal(room.limit_for(size))
+        room.note_failure(room.limit_for(size), size)
         return world.on(minutes * MINUTE, node)
 
     blob_store = BlobStore(tmp_path, 1000)
     blob_store.bytes = 900
-    room = Room(blob_store)
+    room = Room(blob_store, lambda: False)
     node = start(1000)
     assert refuse(0, 1001) == []
     assert refuse(1, 200) == world.on(30 * MINUTE, node) == refuse(30, 200) == ["files"]
     assert "--files-max 1000" in node.own[0].text
     node = start(1000)
-    assert [world.on(minutes * MINUTE, node) for minutes in (31, 59, 61)] == [["files"], ["files"], []]
+    assert [world.on(minutes * MINUTE, node) for minutes in (31, 59, 61)] == [["files?"], ["files?"], []]
     refuse(62, 200)
     node = start(2000)
     assert world.on(63 * MINUTE, node) == []
     room.lacking = "disk"
     assert world.on(1, node) == ["files"]
+
+
+def test_a_write_that_fails_on_a_disk_with_room_stays_a_trouble(world, tmp_path):
+    node, room = world.start(), Room(BlobStore(tmp_path, 1000), lambda: False)
+    node.checks.append(FilesCheck(node, room, 1000, 50_000, world.now))
+    with pytest.raises(FileError) as raised, room.taking(10):
+        raise OSError(errno.EIO, "Input/output error")
+    assert world.on(0, node) == []
+    raised.value.note_failure()
+    assert [world.on(minutes * MINUTE, node) for minutes in (0, 29, 31)] == [["files"], ["files"], []]
