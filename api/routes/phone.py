@@ -215,16 +215,13 @@ def _self_signed(der: bytes) -> Certificate | None:
     from cryptography import x509
 
     from node.http_client.connection import fingerprint_of
-    from node.settings.self_signed import valid_hosts
+    from node.settings.self_signed import MALFORMED, valid_hosts
 
     try:
         found = x509.load_der_x509_certificate(der)
-        hosts = valid_hosts(found)
-    except ValueError:
+        return Certificate(fingerprint_of(der), valid_hosts(found)) if found.issuer == found.subject else None
+    except MALFORMED:
         return None
-    if found.issuer != found.subject:
-        return None
-    return Certificate(fingerprint_of(der), hosts)
 
 
 def _code(title: str, url: str) -> PhoneCode:

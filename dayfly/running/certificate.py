@@ -15,6 +15,10 @@ from node.core import Core
 from node.http_client.connection import fingerprint_of, unverified_context
 from node.settings.certificates import PEM_BYTES_MAX
 
+_NO_DATES = (
+    "the certificate is malformed, so the node cannot read its dates and will not warn before it expires"
+)
+
 _log = Logger("dayfly.node")
 
 
@@ -48,10 +52,14 @@ class ServedCertificate:
             return "the certificate is unchanged"
         context = server_context(self._certificate, self._key)
         shown = _shown_by(context)
-        self._check_dates(shown)
+        has_dates, fingerprint = self._check_dates(shown), fingerprint_of(shown)
         self._digests, self._context, self._node.certificate = digests, context, shown
-        _log.info("certificate reloaded", sha256=fingerprint_of(shown))
-        return f"certificate reloaded, with the SHA-256 fingerprint {fingerprint_of(shown)}"
+        _log.info("certificate reloaded", sha256=fingerprint)
+        result = f"certificate reloaded, with the SHA-256 fingerprint {fingerprint}"
+        if has_dates:
+            return result
+        _log.warning(_NO_DATES)
+        return f"{result}; warning: {_NO_DATES}"
 
     def _read_digests(self) -> dict[Path, bytes]:
         """Return the digest of each file that exists. It is empty if the file cannot be read."""
@@ -65,11 +73,17 @@ class ServedCertificate:
                 digests[path] = b""
         return digests
 
-    def _check_dates(self, der: bytes) -> None:
+    def _check_dates(self, der: bytes) -> bool:
+        """Raise ValueError if the certificate is not valid now. Return whether its dates can be read."""
         from cryptography import x509  # most nodes do not need it
 
-        found = x509.load_der_x509_certificate(der)
-        start, end = found.not_valid_before_utc, found.not_valid_after_utc
+        from node.settings.self_signed import MALFORMED
+
+        try:
+            found = x509.load_der_x509_certificate(der)
+            start, end = found.not_valid_before_utc, found.not_valid_after_utc
+        except MALFORMED:
+            return False
         now_s = self._node.wall_ms() / 1000
         if now_s > end.timestamp():
             raise ValueError(f"the certificate in {self._certificate} expired on {end:%Y-%m-%d}; renew it")
@@ -78,6 +92,7 @@ class ServedCertificate:
                 f"the certificate in {self._certificate} is not valid before {start:%Y-%m-%d %H:%M:%S} UTC; "
                 "reload then, or check this machine's clock"
             )
+        return True
 
 
 def _shown_by(context: ssl.SSLContext) -> bytes:

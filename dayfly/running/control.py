@@ -94,9 +94,12 @@ class Control:
         for what, step in steps.items():
             try:
                 done.append(step())
-            except (ValueError, OSError) as error:
-                _log.error(event := f"cannot reload {what}; the old ones stay in use", reason=str(error))
-                failed.append(f"{event}: {error}")
+            except Exception as error:  # Not even a bug may let SIGHUP end the node.
+                bug = None if isinstance(error, ValueError | OSError) else error
+                event = f"cannot reload {what}; the old ones stay in use"
+                reason = f"an internal error, {bug!r}" if bug else str(error)
+                _log.error(event, reason=reason, exc_info=bug)
+                failed.append(f"{event}: {reason}")
         if failed:
             raise ReloadError("; ".join(failed + done))
         return "; ".join(done)
@@ -109,8 +112,9 @@ class Control:
 
     def _load_tokens(self, path: Path) -> int:
         """Return how many there are."""
-        self._node.tokens.set_local(entries := read_tokens_file(path))
-        self._node.token_check.note_file(entries, round(path.stat().st_mtime * 1000))
+        entries, written_ms = read_tokens_file(path), round(path.stat().st_mtime * 1000)
+        self._node.tokens.set_local(entries)
+        self._node.token_check.note_file(entries, written_ms)
         for entry in entries:
             if warning := comma_warning(entry):
                 _log.warning(f"--tokens-file: {warning}", name=entry.name)

@@ -20,6 +20,9 @@ VALIDITY: Final = timedelta(days=824)
 # For clients whose clock is behind.
 BACKDATED: Final = timedelta(days=2)
 
+# What `cryptography` raises when it reads a malformed certificate. OpenSSL serves many of these.
+MALFORMED: Final = (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)
+
 _LABEL: Final = "Dayfly on"
 
 
@@ -42,7 +45,7 @@ def new_private_key() -> bytes:
 
 
 def self_signed(private_key: bytes, hosts: Sequence[str], wall_ms: int) -> bytes:
-    """Return PEM for localhost and `hosts`, which are names or IP addresses. Raises ValueError."""
+    """Return PEM for localhost and `hosts`, which are names or IP addresses. Raises one of `MALFORMED`."""
     key = serialization.load_pem_private_key(private_key, None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ValueError("it is not an EC key")
@@ -104,7 +107,7 @@ def read_expiry(der: bytes) -> Expiry | None:
     """Return None for a certificate that OpenSSL serves, but `cryptography` finds malformed."""
     try:
         return expiry_of(x509.load_der_x509_certificate(der))
-    except (ValueError, x509.InvalidVersion):
+    except MALFORMED:
         return None
 
 

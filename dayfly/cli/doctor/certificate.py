@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from cryptography import x509
 
 from dayfly.cli.doctor.finding import Finding
-from node.settings.self_signed import expiry_of, is_ours, valid_hosts
+from node.settings.self_signed import MALFORMED, expiry_of, is_ours, valid_hosts
 
 
 def certificate_findings(der: bytes, addresses: Sequence[str], wall_ms: int) -> Iterator[Finding]:
@@ -19,7 +19,7 @@ def certificate_findings(der: bytes, addresses: Sequence[str], wall_ms: int) -> 
         certificate = x509.load_der_x509_certificate(der)
         ours = is_ours(certificate)
         hosts = valid_hosts(certificate)
-    except ValueError:
+    except MALFORMED:
         yield Finding("https", "warning", "the certificate could not be checked", "try the node with curl")
         return
     renew = "run `dayfly init --certificate` on the node's machine" if ours else "renew it where you got it"

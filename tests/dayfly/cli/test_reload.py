@@ -7,6 +7,7 @@ import subprocess
 import msgspec
 import pytest
 
+from dayfly.cli.doctor.certificate import certificate_findings
 from dayfly.running.local import (
     LocalNode,
     ask_as_admin,
@@ -20,10 +21,10 @@ from node.client import NodeUnreachable
 from node.http_client.connection import fingerprint_of
 from node.settings.self_signed import new_private_key, self_signed
 from tests.api.nodes import lone_node
-from tests.certificates import make_certificate
+from tests.certificates import FAULTS, make_certificate, make_malformed_certificate
 from tests.dayfly.cli.fake_nodes import impostor
 from tests.dayfly.commands import dayfly
-from tests.processes import free_port, wait_until
+from tests.processes import cluster, free_port, wait_until
 from tests.system.durable import log_lines
 
 WRITE, READ = "w" * 32, "r" * 32
@@ -178,3 +179,46 @@ def test_reload_serves_a_new_certificate_and_keeps_the_old_one_if_the_new_one_is
         assert fingerprint in done.out
         (local,) = running_nodes()
         assert fingerprint in str(ask_as_admin(local, "GET", "/v1/phone", dict))
+
+
+def test_reload_serves_a_malformed_certificate_as_a_start_does(tmp_path, reload):
+    def served():
+        return ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate(("127.0.0.1", node.port)))
+
+    certificate, key = make_certificate(tmp_path)
+    files = ("--http-cert", str(certificate), "--http-key", str(key))
+    with lone_node(*files, "--public-url", "https://a.test", tls=True) as node:
+        for fault in FAULTS:
+            der = make_malformed_certificate(tmp_path, fault)
+            node.process.send_signal(signal.SIGHUP)
+            wait_until(lambda der=der: served() == der, f"it serves {fault}")
+
+            der = make_malformed_certificate(tmp_path, fault)
+            done = reload()
+            assert (done.code, served()) == (0, der), done.err
+            assert ("cannot read its dates" in done.out) == (fault != "an X.400 address")
+            (local,) = running_nodes()
+            assert ask_as_admin(local, "GET", "/v1/phone", dict)["codes"]
+            (finding,) = certificate_findings(der, [], wall_ms=0)
+            assert finding.found == "the certificate could not be checked"
+
+
+def fail_unexpectedly(*_):
+    raise KeyError("a bug")
+
+
+def test_an_unexpected_error_in_a_reload_is_reported_and_changes_nothing(tmp_path, keys, reload):
+    certificate, key = make_certificate(tmp_path)
+    old = certificate.read_text()
+    flags = ("--http-cert", str(certificate), "--http-key", str(key), "--key-file", str(keys))
+    with cluster() as c:
+        c.constants["dayfly.running.certificate.fingerprint_of"] = fail_unexpectedly
+        node = c.add(*flags)
+        wait_until(running_nodes, "the node is up")
+        make_certificate(tmp_path)
+        node.process.send_signal(signal.SIGHUP)
+        wait_until(lambda: "fail_unexpectedly" in node.log.read_text(), "the log has the traceback")
+        done = reload()
+        assert done.code == 1
+        assert "the old ones stay in use: an internal error, KeyError('a bug'); keys reloaded" in done.err
+        assert ssl.get_server_certificate(("127.0.0.1", node.port)) == old
