@@ -22,9 +22,10 @@ from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
 from dayfly.cli.running.process import GC_THRESHOLDS
+from tests.environment import isolate, package_index  # noqa: F401 - a fixture
 from tests.foreign import TOOLS
 from tests.installed import Installed, install
-from tests.processes import shared_folder, use_temporary_home, use_temporary_state_folder
+from tests.processes import shared_folder, use_temporary_state_folder
 
 pytest_plugins = ["tests.durations", "tests.failed_parts", "tests.schemes"]
 
@@ -79,9 +80,9 @@ HEAVY_IMPORTS = {
 }
 """Heavy tests that import a package which only `scripts/test --all` installs."""
 
+isolate()
 os.environ["PATH"] = os.pathsep.join([str(TOOLS / "bin"), os.environ["PATH"], "/usr/sbin", "/sbin"])
 use_temporary_state_folder()
-use_temporary_home()
 shared_folder()  # before xdist starts its processes, which inherit the folder
 
 # Property tests use the same examples in every run, and no time limit can fail them on a busy machine.

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import tempfile
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import pytest
@@ -18,6 +19,13 @@ def need(*programs: str | Path) -> None:
     """Skip the test if a program is missing. In CI that fails it."""
     if missing := [str(program) for program in programs if shutil.which(program) is None]:
         pytest.skip(f"not installed: {', '.join(missing)}; run .ci/install")
+
+
+def need_constant(module: ModuleType, name: str) -> int:
+    """Return a constant that a build of Python may lack, or skip the test. In CI that fails it."""
+    if not hasattr(module, name):
+        pytest.skip(f"this Python lacks {module.__name__}.{name}")
+    return getattr(module, name)
 
 
 def python(script: str, *arguments: object, cwd: Path | None = None) -> Any:

@@ -30,6 +30,7 @@ from typing import IO, Any
 
 from dayfly.__main__ import main
 from node.apps.media.worker import Worker
+from node.settings import sources
 from tests.forked_coverage import ask_to_save, is_measured, measuring
 from tests.url_builders import compile_url_builders_lazily
 
@@ -44,8 +45,17 @@ _SERVER.set_forkserver_preload(_PRELOADED)
 _STATUS = threading.Lock()
 """An exit code can be read only once, and starting a process reads those of all others."""
 
+
+def _hide_users_settings() -> None:
+    """Keep Dayfly in this process from finding a `dayfly.toml` in the checkout or in /etc/dayfly."""
+    first_file = sources._first_file
+    sources._first_file = lambda folders: first_file(f for f in folders if f.absolute() != ROOT)
+    sources.SHARED_FOLDER = Path("/nonexistent")
+
+
 # Both pytest and the fork server import this module.
 compile_url_builders_lazily()
+_hide_users_settings()
 
 
 @cache

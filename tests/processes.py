@@ -78,28 +78,6 @@ def shared_folder() -> Path:
     return Path(os.environ["TESTS_SHARED_FOLDER"])
 
 
-def use_temporary_home() -> None:
-    """Hide the user's set-up, logins and service from tests. Other programs keep their caches and settings.
-
-    Dayfly reads ~/.config/dayfly whatever XDG_CONFIG_HOME says, so HOME itself must change.
-    """
-    home = Path(tempfile.mkdtemp(prefix="dayfly-home-"))
-    atexit.register(shutil.rmtree, home, ignore_errors=True)
-    _link_all_but_dayfly(Path.home(), home)
-    os.environ["HOME"] = str(home)
-    for name in ("XDG_CONFIG_HOME", "XDG_DATA_HOME"):
-        os.environ.pop(name, None)
-
-
-def _link_all_but_dayfly(real: Path, copy: Path) -> None:
-    for entry in real.glob("*"):
-        if entry.name in (".config", ".local", "share", "state", "Library", "Application Support", "Logs"):
-            (copy / entry.name).mkdir()
-            _link_all_but_dayfly(entry, copy / entry.name)
-        elif entry.name not in ("dayfly", "systemd", "LaunchAgents"):
-            (copy / entry.name).symlink_to(entry)
-
-
 def free_port(kind: socket.SocketKind = socket.SOCK_STREAM, count: int = 1) -> int:
     """Return a free port, or the first of `count` free ports in a row.
 
@@ -227,7 +205,7 @@ class NodeProcess:
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 [*self.prefix, sys.executable, "-m", package, "up", *self.arguments],
-                cwd=self.code,
+                cwd="/",  # The checkout may have a `dayfly.toml` of the user.
                 env=environment,
                 stdin=subprocess.DEVNULL,
                 stdout=log,

@@ -13,6 +13,7 @@ from tests.processes import ROOT
 
 pytestmark = [
     pytest.mark.release,
+    pytest.mark.usefixtures("package_index"),
     pytest.mark.timeout(1800),
     pytest.mark.skipif(os.geteuid() != 0, reason="only root can boot a copy of this system"),
 ]

@@ -26,6 +26,7 @@ MISSING = [program for program in NEEDED if shutil.which(program) is None]
 
 pytestmark = [
     pytest.mark.release,
+    pytest.mark.usefixtures("package_index"),
     pytest.mark.timeout(1800),
     pytest.mark.skipif(os.geteuid() != 0, reason="only root can build and run a container here"),
     pytest.mark.skipif(bool(MISSING), reason=f"not installed: {', '.join(MISSING)}"),

@@ -129,6 +129,7 @@ def let_a_record_end(node: HostNode, peer: GoPeer) -> None:
 
 
 @pytest.mark.release
+@pytest.mark.usefixtures("package_index")
 @pytest.mark.timeout(1800)
 def test_both_sides_are_one_cluster(sides: tuple[HostNode, GoPeer, tuple[str | Path, ...]]) -> None:
     """Posts cross in both directions. An expired record does not return, even if the example restarts."""

@@ -86,7 +86,7 @@ def test_macos_falls_back_to_fsync_but_hides_no_disk_error(flushes, monkeypatch,
 
 
 def test_a_blob_is_recovered_without_the_names_that_only_save_time(monkeypatch, tmp_path):
-    monkeypatch.delattr(os, "SEEK_DATA")
+    monkeypatch.delattr(os, "SEEK_DATA", raising=False)
     monkeypatch.delattr(os, "fdatasync")
     chunks_arrive_in_any_order(tmp_path)
 

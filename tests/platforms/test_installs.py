@@ -46,6 +46,7 @@ def git_url(home: Path) -> str:
     return f"git+{repository.as_uri()}"
 
 
+@pytest.mark.usefixtures("package_index")
 @pytest.mark.parametrize(
     "source", [pytest.param(wheel, marks=pytest.mark.release), pytest.param(git_url, marks=pytest.mark.heavy)]
 )

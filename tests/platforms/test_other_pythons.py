@@ -1,13 +1,11 @@
 """The main job with Pythons that lack what Debian's has."""
 
 import os
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.foreign import TOOLS, need
 from tests.platforms.main_job import Machine, main_job
 from tests.processes import ROOT
 
@@ -30,14 +28,3 @@ def test_on_linux_without_its_socket_options_and_with_a_hard_limit_of_256_files(
     bare = [sys.executable, "-P", Path(__file__).with_name("as_mac.py"), "linux"]
     with Machine(["prlimit", "--nofile=256:256", *bare], tmp_path, environment(tmp_path)) as machine:
         assert "limit for open files" in main_job(machine)
-
-
-def test_with_the_python_of_conda_forge(tmp_path: Path) -> None:
-    """It is built against old kernel headers, so its `socket` lacks constants."""
-    need(python := TOOLS / "conda" / "bin" / "python")
-    subprocess.run([python, "-m", "venv", "--without-pip", tmp_path / "venv"], check=True)
-    python = tmp_path / "venv" / "bin" / "python"
-    pip = [sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-compile"]
-    subprocess.run([*pip, "--require-hashes", "-r", ROOT / "requirements.lock"], check=True)
-    with Machine([python, "-m", "node"], tmp_path, environment(tmp_path)) as machine:
-        main_job(machine)

@@ -9,7 +9,7 @@ import pytest
 
 from tests.processes import ROOT
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.usefixtures("package_index")]
 
 MACHINES = (
     "aarch64-apple-darwin",
@@ -21,7 +21,7 @@ MACHINES = (
 
 
 @pytest.fixture(scope="module")
-def uv(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def uv(package_index: None, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Unlike pip, uv evaluates environment markers for another machine."""
     folder = tmp_path_factory.mktemp("uv")
     venv.create(folder)

@@ -16,6 +16,7 @@ from api.http.server import FILES_RESERVED, serve
 from tests.api.rawhttp import GET, HANDSHAKE, RawClient, Running, eventually, post, running
 from tests.api.small_apps import PlainApp, QuartApp
 from tests.descriptors import open_files
+from tests.foreign import need_constant
 
 LARGE = GET.replace(b" / ", b" /large ")
 
@@ -49,6 +50,7 @@ async def test_a_client_that_vanished_is_given_up_by_the_kernel() -> None:
 
     The test reads this limit from the server's end of its own connection.
     """
+    option = need_constant(socket, "TCP_USER_TIMEOUT")
     async with running(PlainApp(), HttpLimits(vanished_timeout_s=7.5)) as server:
         client = await server.client()
         assert (await client.ask(GET)).status == 200
@@ -57,7 +59,7 @@ async def test_a_client_that_vanished_is_given_up_by_the_kernel() -> None:
         for name in os.listdir("/proc/self/fd"):
             with suppress(OSError), socket.socket(fileno=os.dup(int(name))) as end:
                 if end.getpeername() == ours:
-                    bounds.append(end.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT))
+                    bounds.append(end.getsockopt(socket.IPPROTO_TCP, option))
         assert bounds == [7500]
 
 

@@ -1,6 +1,5 @@
 """The MQTT bridge, with a real mosquitto: at least once, no circles, and no longer lives."""
 
-import getpass
 import math
 import re
 import signal
@@ -33,7 +32,8 @@ from validator.series import value_id
 
 def broker(folder: Path, port: int, *more: str) -> AbstractContextManager[Program]:
     need("mosquitto_pub", "mosquitto_sub")
-    lines = [f"user {getpass.getuser()}", f"listener {port} 127.0.0.1", "persistence true"]
+    # Started by root, mosquitto would become another user. Started by anybody else, it ignores `user`.
+    lines = ["user root", f"listener {port} 127.0.0.1", "persistence true"]
     lines += [f"persistence_location {folder}/", "max_packet_size 50000", *(more or ["allow_anonymous true"])]
     (folder / "mosquitto.conf").write_text("\n".join(lines) + "\n")
     return running("mosquitto", "-c", folder / "mosquitto.conf", port=port)

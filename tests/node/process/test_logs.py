@@ -14,6 +14,7 @@ import pytest
 from node.process.logs import LINES_WAITING_MAX, LogOutput
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
 from tests.dayfly.terminals import in_terminal
+from tests.foreign import need_constant
 from tests.mounts import mounted
 from tests.processes import ROOT, NodeProcess, free_port, wait_until
 
@@ -88,9 +89,10 @@ def test_a_pipe_gets_one_line_for_each_event(log_format: str) -> None:
 
 def full_pipe(path: Path) -> int:
     """Make a named pipe that is full. Return a descriptor that keeps it open but never reads."""
+    set_size = need_constant(fcntl, "F_SETPIPE_SZ")
     os.mkfifo(path)
     pipe = os.open(path, os.O_RDWR)
-    fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+    fcntl.fcntl(pipe, set_size, PIPE_BYTES)
     os.write(pipe, b"x" * PIPE_BYTES)
     return pipe
 
@@ -138,10 +140,11 @@ def test_a_process_can_end_although_nobody_reads_its_log(tmp_path: Path) -> None
 
 def test_no_line_is_lost_when_standard_error_does_not_block() -> None:
     """Another program can switch a terminal or pipe that it shares with the node to non-blocking writes."""
+    set_size = need_constant(fcntl, "F_SETPIPE_SZ")
     reader, writer = os.pipe()
     os.set_blocking(reader, False)
     os.set_blocking(writer, False)
-    fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+    fcntl.fcntl(writer, set_size, PIPE_BYTES)
     output, text, written = LogOutput(), "x" * 2_000 + "\n", bytearray()
 
     def is_written() -> bool:
