@@ -172,8 +172,10 @@ class JournalFile:
 
     def count(self, bound: bytes) -> tuple[int, int]:
         """Return how many rows lie below `bound`, and how many do not."""
+        # Python 3.12.0 to 3.12.3 take a numbered placeholder for a named one, and warn.
         counts = self._connection.execute(
-            "SELECT count(*) FILTER (WHERE key < ?1), count(*) FILTER (WHERE key >= ?1) FROM record", (bound,)
+            "SELECT count(*) FILTER (WHERE key < ?), count(*) FILTER (WHERE key >= ?) FROM record",
+            (bound, bound),
         ).fetchone()
         return int(counts[0]), int(counts[1])
 
