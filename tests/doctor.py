@@ -25,7 +25,7 @@ def patient_doctor(*arguments: str, **environment: str) -> Result:
     """Like `dayfly("doctor", ...)`, with the limits of `PATIENT_DOCTOR`."""
     command = [sys.executable, *PATIENT_DOCTOR, *arguments]
     env = ENVIRONMENT | environment
-    return Result(subprocess.run(command, input=b"", capture_output=True, cwd=ROOT, env=env, timeout=60))
+    return Result(subprocess.run(command, input=b"", capture_output=True, cwd="/", env=env, timeout=60))
 
 
 def forked_doctor(*arguments: str) -> Result:

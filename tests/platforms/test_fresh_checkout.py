@@ -24,8 +24,6 @@ OF_UBUNTU = "3.12.3"
 
 NOWHERE = "http://127.0.0.1:9"
 DEAD_PROXY = {"http_proxy": NOWHERE, "https_proxy": NOWHERE, "all_proxy": NOWHERE, "no_proxy": ""}
-    "no_proxy": ""
-}
 
 
 def set_up(folder: Path, version: str) -> Path:

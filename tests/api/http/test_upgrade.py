@@ -1,5 +1,7 @@
 """WebSockets over real sockets: what the server guarantees, whatever the application does."""
 
+import socket
+
 import pytest
 import trio
 
@@ -8,6 +10,7 @@ from api.http.limits import HttpLimits
 from tests.api.live import live, post
 from tests.api.rawhttp import HANDSHAKE, RawClient, Running, eventually, frame, running
 from tests.api.small_apps import PlainApp
+from tests.foreign import need_constant
 
 LATE = HANDSHAKE.replace(b"/ws", b"/late")
 SHORT = HttpLimits(linger_timeout_s=0.3)
@@ -183,6 +186,7 @@ async def test_a_client_need_not_answer_pings(virtual_clock: trio.abc.Clock) -> 
 @pytest.mark.also_https
 async def test_a_client_that_tcp_gives_up_on_counts_as_cut(records: int) -> None:
     """The kernel treats a window that stays closed like a client that has vanished."""
+    need_constant(socket, "TCP_USER_TIMEOUT")
     async with live(HttpLimits(vanished_timeout_s=0.3)) as it:
         await it.websocket("/websocket", receive_buffer=1024)
         for _ in range(records):

@@ -7,7 +7,6 @@ import pytest
 
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, answering
 from tests.every_command import COMMANDS
-from tests.processes import ROOT
 
 NOBODY = ("--node", "http://127.0.0.1:1")
 ANYWHERE = ("--http", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--no-multicast")
@@ -21,7 +20,7 @@ def loaded(*arguments: str, code: int = 0) -> set[str]:
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        cwd=ROOT,
+        cwd="/",
         env=ENVIRONMENT,
         timeout=60,
         check=False,

@@ -198,7 +198,9 @@ def test_a_port_that_is_taken_is_skipped() -> None:
 def test_lines_for_people_tell_what_to_try_and_how_to_bring_a_node_back() -> None:
     """The output says how to try the demo and how to restart a node. Each line begins with a node's name."""
     command = demo_command(first := free_port(count=8), "-n", "1", "--ttl", "60s")
-    with subprocess.Popen(command, env=demo_environment(), stdout=subprocess.PIPE, text=True) as demo:
+    with subprocess.Popen(
+        command, cwd="/", env=demo_environment(), stdout=subprocess.PIPE, text=True
+    ) as demo:
         assert demo.stdout is not None
         lines: list[str] = []
         for line in demo.stdout:
