@@ -22,7 +22,7 @@ KEPT = re.compile(
     # Under sudo, git trusts the checkout of this user.
     r"|SUDO_UID"
     # The options of the tests and of their tools.
-    r"|CI|SEEDS|DAYFLY_TEST_\w+|DAYFLY_RECORD|INJECTED_DELAYS|(TESTS|PYTEST|COVERAGE)_\w+"
+    r"|CI|\w*SEED\w*|DAYFLY_TEST_\w+|DAYFLY_RECORD|INJECTED_DELAYS|(TESTS|PYTEST|COVERAGE)_\w+"
 )
 
 FOR_DOWNLOADS = re.compile(r"\w+_proxy|(PIP|UV)_\w+|SSL_CERT_\w+|\w+_CA_BUNDLE", re.IGNORECASE)
