@@ -39,7 +39,7 @@ _ABOUT: Final = (
 # Java otherwise choose 32 bits. A new format changes the type in generated code, so keep these as they are.
 _SMALL_FIELDS: Final = frozenset({
     # codes and ranks
-    *("status", "http", "code", "priority", "min_priority", "mode"),
+    *("status", "http", "code", "priority", "min_priority", "mode", "version"),
     # short durations, in seconds
     *("ttl", "every", "interval_s", "left_s", "own_ttl_s_min"),
     *("InviteRequest.expires_in", "InviteView.expires_in"),
@@ -145,6 +145,9 @@ class _Schemas:
             for name, field in component.get("properties", {}).items():
                 # Generators take a field with a default for one that is always present, also in a request.
                 field.pop("default", None)
+                # Without a type, such an enum becomes a decimal number in Java, which does not compile.
+                if {*map(type, field.get("enum", ()))} == {int}:
+                    field["type"] = "integer"
                 if _SMALL_FIELDS.isdisjoint((name, f"{title}.{name}")):
                     field.update(_with_int64(field))
 

@@ -121,9 +121,11 @@ def test_the_manual_lists_the_shared_codes():
 def test_the_document_has_nothing_that_misleads_generators(document):
     """openapi-typescript makes a field with a default mandatory.
 
-    openapi-python-client drops a response whose schema narrows another.
+    openapi-python-client drops a response whose schema narrows another. openapi-generator's Java does not
+    compile if an enum of integers has no type.
     """
     assert list(every(document["components"], "default")) == []
+    assert document["components"]["schemas"]["FolderView"]["properties"]["version"]["type"] == "integer"
     errors = list(every(document["paths"], PROBLEM_JSON))
     assert errors
     assert all(error == {"schema": {"$ref": "#/components/schemas/ProblemView"}} for error in errors)
