@@ -7,6 +7,7 @@ import trio
 
 from dayfly import Client
 from dayfly.bridges.encoder.intake import Intake, NoRoom
+from storage.system import disk_space
 from tests.routines.site import routine
 
 OUT_OF_ROOM = "pi out of room for files"
@@ -85,6 +86,9 @@ async def test_a_broadcast_that_passes_through_rings_only_if_no_target_takes_it(
     assert (await broadcast(pi, size)).status == 507
     await pi.shows("pi lacks room for files", fails=OUT_OF_ROOM)
     await site.hears("pi lacks room for files")
+    assert (await pi.ask("DELETE", answers[0].headers["location"].replace("files", "records"))).status == 200
+    await site.wait(1)
+    await pi.shows(LACKED)
 
 
 @pytest.mark.alarm(rings="files")
@@ -124,3 +128,20 @@ async def test_the_backlog_of_an_encoder_rings_only_if_no_video_is_left_to_make_
         await site.skip(minutes=20)
     await pi.shows(LACKS, fails=OUT_OF_ROOM)
     await site.hears(LACKS)
+
+
+@pytest.mark.alarm(rings="files", ends="files")
+@routine
+async def test_a_full_disk_rings_until_space_is_freed_whatever_the_quota(site, monkeypatch):
+    disk = disk_space(site.folder)
+    pi = await start(site)
+    monkeypatch.setattr("storage.system.disk_space", lambda path: disk._replace(free_bytes=0))
+    assert await upload(pi, "a", 1_000) == 507
+    await site.hears("its disk takes no more; free space there")
+    await pi.restart(files_max=50_000)
+    await site.hears()
+    assert await upload(pi, "a", 1_000) == 507
+    await pi.shows("; free space there, or restart it with --files on-demand", fails=OUT_OF_ROOM)
+    monkeypatch.setattr("storage.system.disk_space", disk_space)
+    await pi.shows(LACKED)
+    assert await upload(pi, "a", 1_000) == 201

@@ -1,7 +1,10 @@
 """Tokens that are replaced in time, too late, or never."""
 
+from datetime import UTC, datetime, timedelta
+
 import pytest
 
+from cluster.tokens.entry import key_of
 from tests.routines.site import routine
 
 REFUSING = "pi refusing an expired token"
@@ -140,3 +143,20 @@ async def test_a_node_shows_a_token_that_an_absent_member_has_reported_and_sends
     await pi.shows(f"pi has a client with {EXPIRED}", fails=REFUSING)
     assert EXPIRED in (await pi.ask("GET", "/v1/warnings")).json()["tokens"][0]["found"]  # for `doctor`
     assert b'dayfly_run_out{what="token"} 1' in (await pi.ask("GET", "/metrics")).body
+
+
+@pytest.mark.alarm(rings="token", ends="token")
+@routine
+async def test_the_advice_for_a_line_of_the_tokens_file_needs_no_revocation(site):
+    """A node without a cluster key can have such a file, but cannot revoke."""
+    end = datetime.fromtimestamp(site.time_s, UTC) + timedelta(days=35)
+    path = site.folder / "tokens"
+    path.write_text(f"v1 router sha256:{key_of('old').hex()} read=* expires={end:%Y-%m-%d}\n")
+    pi = await site.start("pi", tokens_file=path)
+    await site.skip(days=36)
+    assert await use(pi, "old") == 401
+    await site.hears("remove the old one from --tokens-file and run dayfly reload")
+    path.write_text("")
+    assert (await pi.ask("POST", "/v1/admin/reload")).status == 200
+    await pi.shows()
+    await site.hears(TROUBLE_ENDS)

@@ -53,6 +53,8 @@ FILES_CALM_S: Final = 1_800.0
 _RENEWAL: Final = "give the client a token under a new name, then revoke the old one"
 # `dayfly token revoke` would end both tokens of the name.
 _CHANGE: Final = "give the client the newer token of that name"
+# A node without a cluster key cannot revoke.
+_EDIT: Final = "give the client a new token, then remove the old one from --tokens-file and run dayfly reload"
 
 
 def _describe_end(end_ms: int, wall_ms: int) -> str:
@@ -154,7 +156,8 @@ class TokenCheck:
             if used.refused_ms <= successor_ms + TOKEN_CHANGE_MS or wall_ms >= calm_ms:
                 return
         text = f"a client with the token {used.entry.name!r} {_describe_end(used.end_ms, wall_ms)}"
-        text += f"; {_RENEWAL if successor_ms is None else _CHANGE}"
+        fix = _RENEWAL if successor_ms is None else _CHANGE
+        text += f"; {_EDIT if used.entry.key in self._written_ms else fix}"
         if not has_ended or self._health.held(WARNING + used.kind) or WARNING + used.kind in others:
             yield warning_finding(used.kind, f"{'had' if has_ended else 'has'} {text}")
         if has_ended and used.refused_ms:
@@ -240,7 +243,7 @@ class FilesCheck:
             "quota": f"lacks room for files: its {quota} is used up; "
             "retract files, or restart it with a higher --files-max or with --files on-demand",
             "disk": "lacks room for files: its disk takes no more; "
-            "free space there, or restart it with a lower --files-max or with --files on-demand",
+            "free space there, or restart it with --files on-demand",
             "count": f"lacks room for files: it has {count_max:,}; "
             "retract files, or send archives, because --files-max and --files on-demand keep that limit",
         }
@@ -248,7 +251,8 @@ class FilesCheck:
         self._refused: tuple[FileLimit, int | None] | None = None
         # A refusal is not saved, so its wait begins anew as a warning, unless `--files-max` has changed.
         held = health.held(FILES)
-        is_resumed = held is not None and held.text in (*self._texts.values(), self._warning)
+        causes = tuple(text.partition("; ")[0] for text in (*self._texts.values(), self._warning))
+        is_resumed = held is not None and held.text.startswith(causes)
         self._refused_s = clock().s if is_resumed else -inf
 
     def __call__(self) -> Iterator[HealthFinding]:
