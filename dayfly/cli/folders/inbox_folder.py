@@ -195,9 +195,17 @@ class InboxFolder:
             except OSError as error:
                 results[download.version] = error
         with self._lock:
+            # The group shares one sync of the state. But a rename can take the path of a later file, so each
+            # path is chosen again. Only a changed choice needs a sync of its own.
+            with suppress(OSError, sqlite3.Error), self._state.transaction():
+                for download, old, stamp in ready:
+                    self._choose_path(download, old, stamp)
             for download, old, stamp in ready:
                 try:
-                    results[download.version] = self._rename(download, old, stamp)
+                    chosen = self._choose_path(download, old, stamp)
+                    stage = path_under(self.root, download.begun.stage)
+                    system.replace(stage, path_under(self.root, chosen.saved.path))
+                    results[download.version] = chosen
                 except (OSError, sqlite3.Error) as error:
                     results[download.version] = error
             placed = [each.saved for each in results.values() if isinstance(each, Placed)]
@@ -211,15 +219,16 @@ class InboxFolder:
                     self._state.end(saved.name)
         return results
 
-    def _rename(self, download: Download, old: Saved | None, stamp: tuple[int, ...] | None) -> Placed:
+    def _choose_path(self, download: Download, old: Saved | None, stamp: tuple[int, ...] | None) -> Placed:
+        """Choose where a download goes, and note in the state that only its rename remains."""
         self._check()
         version, wanted, begun = download
-        stage = path_under(self.root, begun.stage)
         why = ""
         if old and stamp and stamp == _stamp(self.root / old.path):
             saved = _entry(version, old, old.wanted, old.number, ours=True)
             with suppress(OSError):  # a private file stays private; FAT has no modes
                 bits = 0o700 if is_private(version.mode) else 0o777
+                stage = path_under(self.root, begun.stage)
                 stage.chmod((self.root / old.path).stat().st_mode & bits)
         else:
             moved = version._replace(wanted=wanted)
@@ -228,8 +237,8 @@ class InboxFolder:
                 why = self._why_beside(moved, old)
             elif wanted != version.wanted:
                 why = "a file has the name of its folder"
-        self._state.begin(replace(begun, renaming=saved))
-        system.replace(stage, path_under(self.root, saved.path))
+        if (renaming := replace(begun, renaming=saved)) != self._state.begun(version.name):
+            self._state.begin(renaming)
         return Placed(saved, why)
 
     def _stamp_if_unchanged(self, old: Saved) -> tuple[int, ...] | None:

@@ -143,6 +143,17 @@ def test_a_group_is_synced_together_before_any_file_has_its_name(start, steps, n
     assert steps == [*before, *["rename"] * len(names), *after]
 
 
+def test_a_group_shares_a_sync_of_the_state_unless_a_rename_takes_the_path_of_another_file(start, steps):
+    folder = start()
+    downloads = folder.begin([version("a", b"1"), version("b", b"1"), version("c", b"1", wanted="a")])
+    for download in downloads:
+        folder.download(None, download, b"1")
+    folder._state._db.set_trace_callback(lambda sql: sql.endswith("= FULL") and steps.append("state"))
+    placed = folder.place(downloads, GroupSync(folder.root, ()))
+    assert [each.saved.path for each in placed.values()] == ["a", "b", "a (2)"]
+    assert steps[3:] == ["state", "rename", "rename", "state", "rename", "folder", "state"]
+
+
 def test_a_file_that_resumes_a_partial_download_gets_a_sync_of_its_own(start, steps):
     """The group's sync could miss an error in writing the earlier bytes."""
     folder = start()
