@@ -105,11 +105,13 @@ class TimeWindow:
         return ACCEPT
 
     def all_pass(self, records: Sequence[Record], wall_ms: int) -> bool:
-        if {*map(type, records)} != {Record}:  # an extended record's key may not hold its time stamp
-            return all(self.check(record, wall_ms) is ACCEPT for record in records)
+        latest_ms = wall_ms + self.future_ms_max
+        # The key of a record with its own TTL tells when it expires, but has an earlier time than its stamp.
+        if any(record.time_stamp > latest_ms for record in records if record.cut_ms):
+            return False
         keys = [record.key for record in records]
         begin = key_bound(wall_ms - self.ttl_ms + 1)
-        end = key_bound(wall_ms + self.future_ms_max + 1)
+        end = key_bound(latest_ms + 1)
         return not keys or (begin <= min(keys) and max(keys) < end)
 
 

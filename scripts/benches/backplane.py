@@ -20,7 +20,8 @@ BACKPLANE_COMPARED = ("p50_ms", "awaited_per_s", "pipelined_per_s")
 PIPELINE_MESSAGES = 100
 IDLE_CHANNELS = 2_000
 LATENCY_PAUSE_S = 0.01
-TURN_PIPELINES = 5
+TURN_PIPELINES = 10
+CROWD_PIPELINES = 4
 CROWD_PUBLISHERS = 32
 
 # Not UTF-8, like the MessagePack that frameworks publish.
@@ -105,7 +106,7 @@ def crowd(made: BenchCluster, step: Step, *, multi: bool) -> Figures:
     (node,) = made.nodes
 
     def publish(publisher: socket.socket) -> None:
-        for _ in range(TURN_PIPELINES):
+        for _ in range(CROWD_PIPELINES):
             _publish_pipeline(publisher, multi)
 
     with ExitStack() as stack, ThreadPoolExecutor(CROWD_PUBLISHERS) as pool:

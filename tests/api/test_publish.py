@@ -11,6 +11,7 @@ import pytest
 from api.access.grant import ALL, Grant
 from api.access.rules import Access
 from api.apps.redis.channels import SubscriberCounts
+from api.apps.redis.chunks import ChunkReader
 from api.apps.redis.session import RedisSession
 from api.publish import SLICE_LINES, Publisher, Wait, publish_batch, publish_with_receipt
 from node.admission import PostedRecord
@@ -29,7 +30,7 @@ async def test_only_a_batch_waits_for_slow_peers(monkeypatch):
         monkeypatch.setattr(it.node, "wait_for_peers", wait_for_peers)
         socket = await it.websocket("/v1/ws")
         assert (await socket.ask(op="post", id="a", raw="x"))["status"] == 201
-        redis = RedisSession(it.feeds, it.access, SubscriberCounts(), "127.0.0.1")
+        redis = RedisSession(it.feeds, it.access, SubscriberCounts(), ChunkReader(it.feeds.node), "127.0.0.1")
         command = [b"PUBLISH", b"alerts", b"x"]
         assert [answer async for answer in redis.answers([command])] == [b":0\r\n"]
         assert waits == []

@@ -140,6 +140,13 @@ def test_a_wrong_time_is_found_in_the_middle_of_a_batch(middle: int) -> None:
     assert not TimeWindow(TTL_MS).all_pass(records, T0)
 
 
+@pytest.mark.parametrize("label", ["", "ttl: 60\n", "title: a\n"])
+@pytest.mark.parametrize("age_ms", [59_999, 60_000, TTL_MS - 1, TTL_MS, -FUTURE_MS_MAX, -FUTURE_MS_MAX - 1])
+def test_a_batch_has_the_time_window_of_a_single_record(label: str, age_ms: int) -> None:
+    window, record = TimeWindow(TTL_MS), Record.of("a", "b", "c", T0 - age_ms, label, TTL_MS)
+    assert window.all_pass([record, Record.of("a", "b", "c", T0)], T0) == (window.check(record, T0) is ACCEPT)
+
+
 def test_the_reason_says_how_wrong_the_time_is() -> None:
     """If a clock is wrong, its owner can read in the log by how much."""
     window = TimeWindow(TTL_MS)

@@ -1,7 +1,6 @@
 """Convert between the messages of Redis and records, and tell which records are too old to be messages."""
 
 from base64 import b64decode, b64encode
-from contextlib import suppress
 from typing import Final
 
 from api.errors import Problem
@@ -26,8 +25,10 @@ def posted_of(channel: bytes, id: str, payload: bytes, ttl_s: int | None) -> Pos
         id = f"{channel.decode()}/{id}"
     except UnicodeDecodeError:
         return Problem("bad-request", "the name of a channel must be UTF-8")
-    with suppress(UnicodeDecodeError):
+    try:
         return PostedRecord(payload.decode(), id, ttl=ttl_s)
+    except UnicodeDecodeError:
+        pass
     if len(payload) > BINARY_BYTES_MAX:
         most = f"at most {BINARY_BYTES_MAX} are allowed"
         return Problem("too-large", f"the binary message has {len(payload)} bytes; {most}")

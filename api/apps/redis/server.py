@@ -12,6 +12,7 @@ import trio
 from api.access.rates import is_own_machine
 from api.access.unencrypted import CAME_PLAIN
 from api.apps.redis.channels import SubscriberCounts
+from api.apps.redis.chunks import ChunkReader
 from api.apps.redis.resp import COMMAND_BYTES_MAX, CommandReader, RespError, Words, error
 from api.apps.redis.session import TURN_S, RedisSession
 from api.errors import Problem, unreadable
@@ -47,7 +48,7 @@ async def serve_redis(
 
     Reports the port through `task_status`. Raises OSError if binding fails.
     """
-    subscribers = SubscriberCounts()
+    subscribers, chunks = SubscriberCounts(), ChunkReader(feeds.node)
 
     async def accept(stream: trio.SocketStream) -> None:
         try:
@@ -55,7 +56,7 @@ async def serve_redis(
             slot = ClientSlot(state, address, may_be_proxy=False)
             if await slot.open():
                 CURRENT_SLOT.set(slot)
-                session = RedisSession(feeds, state.access, subscribers, address)
+                session = RedisSession(feeds, state.access, subscribers, chunks, address)
                 try:
                     secure = await _secured(stream, tls, state, may_idle=session.has_access)
                     is_here = is_own_machine(address) or address == unmapped(stream.socket.getsockname()[0])
@@ -181,8 +182,10 @@ class _Connection:
             if size > SMALL_BYTES_MAX:
                 await reader.feeds.send_budget.wait(reader.address)
             reader.hold(min(size, COMMAND_BYTES_MAX))  # one message at a time is in memory
-            for message in messages:
-                await self._write(message)
+            for message in messages:  # This is `_write`, without the cost of a coroutine for each message.
+                self._output += message
+                if len(self._output) >= WRITE_BYTES:
+                    await self._flush()
             await self._flush()
             reader.release()
 

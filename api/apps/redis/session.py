@@ -12,7 +12,8 @@ import trio
 from api.access.grant import Grant
 from api.access.rules import Access
 from api.apps.redis.channels import SubscriberCounts, Subscriptions, matches, prefix_of
-from api.apps.redis.messages import is_replay, payload_of, posted_of, replay_before_ms
+from api.apps.redis.chunks import ChunkReader
+from api.apps.redis.messages import posted_of
 from api.apps.redis.resp import (
     COMMAND_BYTES_MAX,
     OK,
@@ -61,18 +62,20 @@ class RedisSession:
     The connection must run in the scope `granted`, which is cancelled when its token stops being valid.
     """
 
-    def __init__(self, feeds: Feeds, access: Access, subscribers: SubscriberCounts, address: str) -> None:
+    def __init__(
+        self, feeds: Feeds, access: Access, subscribers: SubscriberCounts, chunks: ChunkReader, address: str
+    ) -> None:
         self.reader: Reader | None = None
         self.ended = False
         self._feeds = feeds
         self._access = access
         self._subscribers = subscribers
+        self._chunks = chunks
         self.address = address
         # Redis clients do not retry after an error.
         self._publisher = Publisher(feeds.node, access, address, throttle=True)
         self._subscriptions = Subscriptions(subscribers, address)
         self._seq = 0  # of the last record read
-        self._started_empty = feeds.node.journal is None or not feeds.node.journal.restored
         self._protocol = 2
         self._ids = new_ids(feeds.node.wall_ms)
         self.granted = trio.CancelScope()
@@ -357,31 +360,27 @@ class RedisSession:
         return self._messages(self._subscriptions, self._feeds.node.store_statistics().seq)
 
     def _messages(self, subscriptions: Subscriptions, last_seq: int) -> tuple[int, Iterator[bytes]]:
-        node, size, end_s = self._feeds.node, 0, trio.current_time() + TURN_S
+        size, end_s = 0, trio.current_time() + TURN_S
         # Each chunk costs a lookup per prefix, which pays off only if the chunk has more records than that.
         watched = subscriptions.watch.prefixes if subscriptions.watch else {}
         prefixes = tuple(watched) if len(watched) < min(last_seq - self._seq, CHUNK_RECORDS) else ()
-        before_ms = replay_before_ms(node.started, node.now()) if self._started_empty else 0
-        arrived = node.arrivals(self._seq, CHUNK_RECORDS, prefix=prefixes, bytes_max=FEED_CHUNK_BYTES)
-        arrived = [each for each in arrived if each[0] <= last_seq]
+        arrived = [each for each in self._chunks.after(self._seq, prefixes) if each[0] <= last_seq]
         if not arrived:  # the rest has expired, or is of other topics
             self._seq = last_seq
         found: list[tuple[bytes, Value]] = []
         heads: dict[str, list[tuple[int, bytes]]] = {}  # A burst has few channels, so each is matched once.
         reads_all, is_late = self._grant.reads_everything, False
-        for self._seq, record in arrived:
+        for self._seq, record, prefix in arrived:
             if record is None or not (reads_all or is_readable(record, self._grant.read)):
                 continue
-            prefix = record.id[: record.id.rfind("/") + 1]
             if prefix not in heads:
                 heads[prefix] = [(n, push_head(h, self._protocol)) for n, h in subscriptions.heads(prefix)]
                 is_late = trio.current_time() > end_s  # Only pattern matching can be slow.
-            if heads[prefix] and not is_replay(record, before_ms):
-                payload = payload_of(record)
-                for after_seq, head in heads[prefix]:
-                    if after_seq < self._seq:
-                        found.append((head, payload))
-                        size += len(payload)
+            for after_seq, head in heads[prefix]:
+                if after_seq < self._seq:
+                    payload = self._chunks.payload(self._seq, record)
+                    found.append((head, payload))
+                    size += len(payload)
             if is_late or size >= FEED_CHUNK_BYTES:
                 break
         if self.reader is not None:

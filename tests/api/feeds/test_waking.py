@@ -9,6 +9,7 @@ import trio
 
 from api import Access, FeedLimits, Feeds, HttpLimits
 from api.apps.redis.channels import SubscriberCounts
+from api.apps.redis.chunks import ChunkReader
 from api.apps.redis.session import RedisSession
 from api.errors import Problem
 from api.feeds import hub
@@ -158,7 +159,7 @@ async def test_a_redis_subscriber_skips_a_burst_on_other_channels(monkeypatch, a
     # With a real clock, a busy machine can end the time slice of `messages` after the first record.
     node = make_node()
     monkeypatch.setattr(type(node), "ready", True)
-    session = RedisSession(Feeds(node), Access(), SubscriberCounts(), "127.0.0.1")
+    session = RedisSession(Feeds(node), Access(), SubscriberCounts(), ChunkReader(node), "127.0.0.1")
     assert [answer async for answer in session.answers([[b"SUBSCRIBE", b"mine"]])]
     assert not session.is_behind
     put(node, "mine/1", "first")

@@ -6,6 +6,7 @@ import pytest
 
 from api import Access, Feeds
 from api.apps.redis.channels import SubscriberCounts
+from api.apps.redis.chunks import ChunkReader
 from api.apps.redis.session import RedisSession
 from api.feeds import hub
 from cluster.protocol.codec import wire_record
@@ -26,8 +27,10 @@ async def ask(session, *words):
     return b"".join([answer async for answer in session.answers([list(words)])])
 
 
-async def subscriber(feeds, *channels):
-    session = RedisSession(feeds, Access(), SubscriberCounts(), "127.0.0.1")
+async def subscriber(feeds, *channels, chunks=None):
+    session = RedisSession(
+        feeds, Access(), SubscriberCounts(), chunks or ChunkReader(feeds.node), "127.0.0.1"
+    )
     assert (await ask(session, b"SUBSCRIBE", *channels)).startswith(b"*3")
     return session
 
@@ -107,6 +110,25 @@ async def test_each_subscription_gets_its_own_part_of_a_burst():
     for id in ("/x5", "x6", "a/x7", "b/x8"):
         post(node, id, id)
     assert payloads(session) == b"/x2 a/x3 /x5 /x5 x6 a/x7 a/x7 b/x8".split()
+
+
+async def test_subscribers_share_a_chunk_only_while_it_is_true(monkeypatch):
+    node = make_node()
+    feeds, chunks = Feeds(node), ChunkReader(node)
+    first, second, third, fourth, fifth = [await subscriber(feeds, b"a", chunks=chunks) for _ in range(5)]
+    node.submit_many([PostedRecord("brief", "a/1", ttl="1m"), PostedRecord("wrong", "a/2")])
+    assert payloads(first) == [b"brief", b"wrong"]
+    with monkeypatch.context() as patch:
+        patch.setattr(node, "arrivals", None)
+        assert payloads(second) == [b"brief", b"wrong"]
+    post(node, "later", "a/3")
+    assert payloads(third) == [b"brief", b"wrong", b"later"]
+    node.retract("a/2")
+    assert "wrong" not in repr(vars(chunks))
+    assert fourth.messages()[0] == len("brief" + "later")
+    expired_ms = node.wall_ms() + 62_000
+    monkeypatch.setattr(node, "wall_ms", lambda: expired_ms)
+    assert payloads(fifth) == [b"later"]
 
 
 @pytest.mark.parametrize(("setting", "life_s"), [("off", 86_400), ("5m", 300), ("24h", 86_400)])
