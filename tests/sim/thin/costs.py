@@ -15,6 +15,8 @@ TEXT_BYTES = 600
 # So many records may cross a link twice: a copy learns only from a page of known records that it has closed
 # the gap, and the next ones are then on their way.
 DUPLICATES_MAX = 3 * BATCH_BYTES // TEXT_BYTES
+# Each window interrupts the copy. The next one begins anew, which costs another page.
+WINDOW_DUPLICATES_MAX = BATCH_BYTES // TEXT_BYTES
 
 # The same for short-lived batches, as a share of their records.
 DUPLICATE_SHARE_MAX = 0.05
@@ -61,14 +63,15 @@ class CostRun:
         sites.post_on_both(*self._any_pair(), backlog, every=self.rng.choice((30, 150)))
         for shop in self.shops:
             shop.post(sites.texts(self.rng.choice((1, 50))))
-        for _ in range(self.rng.randint(0, 3)):
+        windows = self.rng.randint(0, 3)
+        for _ in range(windows):
             sites.window(30)
         sites.heal()
         # Between shops, the backlog crosses two links.
         sites.converge(120 + 3 * len(backlog) * TEXT_BYTES / sites.uplink.bytes_per_s)
         self.world.run(20)
 
-        allowed = DUPLICATES_MAX * len(self.shops)
+        allowed = (DUPLICATES_MAX + windows * WINDOW_DUPLICATES_MAX) * len(self.shops)
         if sites.duplicates > allowed:
             raise Violation(f"{sites.duplicates} records came twice, but at most {allowed} may")
 

@@ -26,8 +26,11 @@ def test_the_nodes_converge_and_close_no_link_on_which_bytes_arrive(seed):
 
 
 # In seed 23, both sides have posted before short windows.
+# In seed 460, two windows and a hub that is itself catching up cause seven copies on three links.
 @pytest.mark.heavy
-@pytest.mark.parametrize("seed", [*seeds(5, quick=0), pytest.param(23, id="windows")])
+@pytest.mark.parametrize(
+    "seed", [*seeds(5, quick=0), pytest.param(23, id="windows"), pytest.param(460, id="many copies")]
+)
 def test_few_records_come_twice_and_an_urgent_one_waits_for_one_write(seed):
     CostRun(seed).run()
 
