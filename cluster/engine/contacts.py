@@ -13,11 +13,12 @@ from math import inf
 
 from msgspec import Struct
 
-from cluster.membership.peers import Membership
+from cluster.broadcast.pull import ASK_TIMEOUT_S
+from cluster.membership.peers import Membership, Peer
 from cluster.membership.roster import Roster
 from cluster.protocol.engine_io import Now
 from cluster.registry.machines import Machines
-from cluster.sync.reconciliation import Reconciliation
+from cluster.sync.reconciliation import STABLE_AGE_MS, Reconciliation
 
 # A jump of more than this in either clock. The monotonic one stands still in a suspend.
 PAUSE_S = 3.0
@@ -41,7 +42,7 @@ class Contact(Struct, frozen=True, gc=False):
         in_sync: it had the same records at the last ping, or a full store makes it useless to wait for that.
         compared_s: when the latest complete comparison of all records on this link began; -inf if none.
         comparing: such a comparison is queued or runs, or what it found is still on its way, or the peer's
-            registry is.
+            registry is. A comparison with a peer that only lacks this node's records does not count.
         sync_age_s: see `Peer.sync_age_s`.
         can_agree: neither store is full, and pings compare records.
     """
@@ -157,7 +158,8 @@ class ContactLog:
                 node in self._answered,
                 peer.in_sync is not False or reconciliation.cannot_agree(node),
                 reconciliation.compared_s.get(node, -inf),
-                reconciliation.is_comparing(node) or node in self._registries_awaited,
+                (reconciliation.is_comparing(node) and not self._only_trails(node, peer, now))
+                or node in self._registries_awaited,
                 sync_age_s=peer.sync_age_s(now.s),
                 can_agree=not reconciliation.cannot_agree(node) and reconciliation.has_window(peer),
             )
@@ -173,6 +175,21 @@ class ContactLog:
             slept_s=self._slept_s,
             is_roaming=machines.is_roaming,
             has_laptops=machines.has_laptops,
+        )
+
+    def _only_trails(self, node: bytes, peer: Peer, now: Now) -> bool:
+        """Return whether the peer lacks this node's records, and shows no sign of holding any others.
+
+        Each round trip of a comparison with such a peer waits behind the backlog, and finds nothing. What the
+        peer takes meanwhile arrives by push, against the direction of the backlog. But nobody pushes what it
+        took before the link came up or this node woke, so the two must have agreed or compared since.
+        """
+        checked_s = max(self._reconciliation.compared_s.get(node, -inf), peer.synced_s or -inf)
+        return (
+            checked_s > self._awake_s
+            and peer.is_slow
+            and self._reconciliation.is_trailing(node)
+            and not _pushes_late(peer, now)
         )
 
     def _note_answer(self, node: bytes, now: Now) -> None:
@@ -194,6 +211,14 @@ class ContactLog:
             or candidates.untried
             or roster.callers_awaited
         )
+
+
+def _pushes_late(peer: Peer, now: Now) -> bool:
+    """Return whether old pushes still arrive, so that the peer has a backlog of its own for this node."""
+    if now.s >= peer.due_s(peer.pushed_s, ASK_TIMEOUT_S):
+        return False
+    arrived_ms = now.wall_ms - (now.s - peer.pushed_s) * 1000
+    return arrived_ms + peer.offset_ms - peer.pushed_ms > STABLE_AGE_MS
 
 
 def timer_is_late(last: Now, now: Now, deadline_s: float) -> bool:

@@ -75,6 +75,9 @@ ROUND_SHARE = 0.1
 # record, but after the first session it gains hardly any, and pushes those.
 FULL_REST_S = 600.0
 
+# A peer trails if it holds at least so many records fewer. Its count is some seconds old.
+TRAILING_RECORDS = 100
+
 
 @dataclass(slots=True)
 class _FullPeer:
@@ -156,7 +159,16 @@ class Reconciliation:
         """Whether a session over all records is queued or runs, or what one found may be on its way."""
         session = self._sessions.get(peer)
         running = session is not None and session.joining
-        return running or peer in self._joins or (self._pulling and self._pull.found > 0)
+        return running or peer in self._joins or self._awaits_found
+
+    def is_trailing(self, peer: bytes) -> bool:
+        """Whether the peer holds clearly fewer records, and this node awaits none that it may have."""
+        lacks = len(self._holdings) - self._peers[peer].records
+        return lacks >= TRAILING_RECORDS and not (peer in self._pull.asked_peers or self._awaits_found)
+
+    @property
+    def _awaits_found(self) -> bool:
+        return self._pulling and self._pull.found > 0
 
     def cannot_agree(self, peer: bytes) -> bool:
         """Whether this node or the peer is full, so that no session would make their records equal."""

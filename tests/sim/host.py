@@ -67,6 +67,8 @@ class Host(StoreReplica):
     page_bytes = 8 * 1024  # about a hundred records, so that catching up takes several pages
     may_compress = False
     compares_settled = True  # False stands for a node of 0.7.0
+    read_bytes_per_s: float | None = None  # A rate stands for a machine with too little CPU.
+    _busy_until_s = 0.0
 
     def __init__(
         self,
@@ -168,6 +170,12 @@ class Host(StoreReplica):
             action()
         else:
             self._waiting.append(action)
+
+    def after_reading(self, count_bytes: int, action: Callable[[], None]) -> None:
+        """Run `action` when this host has had the time for so many more bytes from its peers."""
+        needed_s = count_bytes / self.read_bytes_per_s if self.read_bytes_per_s else 0.0
+        self._busy_until_s = max(self._busy_until_s, self.world.now_s) + needed_s
+        self.world.at(self._busy_until_s, partial(self.do, action))
 
     def pause(self) -> None:
         """Like SIGSTOP."""

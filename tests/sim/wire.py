@@ -5,7 +5,8 @@ the cut. A socket holds at most `SOCKET_BYTES` that the other side has not read.
 and its outbox fills up to its own limits. The handshake has the same steps as cluster/links/handshake.py,
 message by message. So a link can be ready on one side only.
 
-A connection through a `Bottleneck` also has a rate and a queue, and its frames arrive in parts.
+A connection through a `Bottleneck` also has a rate and a queue, and its frames arrive in parts. A slow
+host (`Host.read_bytes_per_s`) leaves what has arrived in its sockets, and reads from each in turn.
 """
 
 from collections import deque
@@ -33,6 +34,9 @@ SOCKET_BYTES = 256 * 1024
 
 # A link has `TCP_NOTSENT_LOWAT`, so a write waits while the kernel holds so much that it has not sent.
 UNSENT_BYTES = 16 * 1024
+
+# A slow host reads so much from one socket before it turns to its other sockets and its timers.
+SLOW_READ_BYTES = 2 * 1024
 
 RETRANSMIT_S = 0.3
 # Real systems take 15 minutes. Nodes close a silent link much earlier, so this only removes forgotten
@@ -179,6 +183,7 @@ class Endpoint:
         self.peer_name = ""
         self.is_full = False  # writing waits for the peer to read
         self._garbage: bytes | None = None
+        self._unread: deque[bytes] = deque()  # what waits for a slow host
         self._reader = FrameReader()
         self._reader.takes_compressed = host.may_compress
         way = (host.address, other.address)
@@ -234,9 +239,25 @@ class Endpoint:
 
     def _carried(self, data: bytes) -> None:
         if self.peer_end.host.alive:
-            self.peer_end.host.do(partial(self.peer_end.read, data))
+            self.peer_end.host.do(partial(self.peer_end.arrived, data))
         elif data and not self.peer_end.lingers:
             self.host.do(partial(self.end, "connection reset"))
+
+    def arrived(self, data: bytes) -> None:
+        if self.host.read_bytes_per_s is None and not self._unread:
+            self.read(data)
+            return
+        is_reading = bool(self._unread)
+        self._unread += [data[at : at + SLOW_READ_BYTES] for at in range(0, len(data) or 1, SLOW_READ_BYTES)]
+        if not is_reading:
+            self.host.after_reading(len(self._unread[0]), self._read_slowly)
+
+    def _read_slowly(self) -> None:
+        self.read(self._unread.popleft())
+        if self.state == "over":
+            self._unread.clear()
+        elif self._unread:
+            self.host.after_reading(len(self._unread[0]), self._read_slowly)
 
     def read(self, data: bytes) -> None:
         self.peer_end.was_read(len(data))

@@ -1,0 +1,94 @@
+"""A machine that only lacks records holds up no alarm, and one that may have the report does."""
+
+import pytest
+
+from tests.sim.trailing.cluster import Trailing
+
+THIN = (128, 0.15, 3)
+SLOW_BYTES_PER_S = 16_000
+
+# `pi` needs about 75 s for so many.
+BACKLOG = 2_000
+
+
+def trailing(kind, **options):
+    house = Trailing(THIN if kind == "thin" else None, **options)
+    if kind == "slow":
+        house["pi"].read_bytes_per_s = SLOW_BYTES_PER_S
+    return house
+
+
+@pytest.mark.heavy_after_first
+@pytest.mark.parametrize("kind", ["slow", "thin"])
+def test_an_alarm_does_not_wait_for_a_machine_that_only_lacks_records(kind):
+    house = trailing(kind)
+    due_s = house.begin_check("job")
+    house.run_to(due_s - 15)
+    house.burst(house["hub"], BACKLOG)
+    assert house.rung_s("job", 120) - due_s < 10
+    assert len(house["pi"]) < BACKLOG / 2
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(("kind", "check"), [("thin", "ping"), ("thin", "plan"), ("slow", "plan")])
+def test_a_hub_that_restarts_waits_for_the_site_that_has_the_only_report(kind, check):
+    house = trailing(kind)
+    hub, nas, pi = house.first
+    due_s = house.begin_check("job", check)
+    house.run_to(due_s - 30)
+    house.stop(nas, "kill")
+    house.burst(hub, BACKLOG)
+    house.stop(hub, "kill")
+    house.burst(house["pi"], 400)  # The report lies between two bursts, so that it arrives late.
+    house.run(1)
+    house.take_report("pi", "job")
+    house.run(1)
+    house.burst(house["pi"], 400)
+    house.run_to(due_s + 5)
+    house.start(hub.machine)
+    house.start(nas.machine)
+    assert not house.has_report("hub", "job")
+    assert len(house["hub"]) > len(house["pi"]) + 1_000
+    house.run(5)
+    (site,) = (each for each in house["hub"].contacts(house["hub"].now()).peers if each.node_id == pi.node_id)
+    assert site.comparing  # This holds the alarm once the link no longer counts as new.
+    house.run(100)
+    assert (house.alarms("job"), house.has_report("hub", "job")) == ([], True)
+
+
+@pytest.mark.heavy
+def test_an_alarm_waits_for_a_report_behind_the_trailing_machines_own_urgent_records():
+    house = trailing("thin")
+    due_s = house.begin_check("job", "plan")
+    house.run_to(due_s - 15)
+    house.burst(house["hub"], BACKLOG)
+    house.burst(house["pi"], 800, priority="5")
+    house.run(1)
+    house.take_report("pi", "job")
+    house.run_to(due_s + 8)
+    assert not house.has_report("hub", "job")
+    house.run(60)
+    assert (house.alarms("job"), house.has_report("hub", "job")) == ([], True)
+
+
+@pytest.mark.heavy
+def test_an_alarm_waits_for_a_report_that_the_trailing_machine_has_only_announced():
+    """The till has reported during an outage, so `pi` fetches the report, and does not push it on."""
+    house = trailing("slow", has_till=True)
+    house.stop(house["nas"], "leave")  # It would fetch the report for the hub.
+    due_s = house.begin_check("job", "plan")
+    house.run_to(due_s - 60)
+    house.cut(house["till"])
+    house.run(20)
+    house.take_report("till", "job")
+    house.burst(house["hub"], BACKLOG)
+    house.stop(till := house["till"], "kill")
+    house.run_to(due_s - 3)
+    house.heal()
+    house.start(till.machine)
+    house.run_to(due_s)
+    assert house.has_report("pi", "job")
+    house.run(8)
+    assert not house.has_report("hub", "job")
+    house.run(60)
+    assert house.alarms("job") == []
