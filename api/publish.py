@@ -234,13 +234,13 @@ class Publisher:
             _require_retract(id, self.grant)
         except Problem as problem:
             return refusal(id, problem), None
-        return _receipt_or_refusal(self._node, self._node.retract(id, signature), id)
+        return _receipt_or_refusal(self._node, self._node.retract(id, signature), id, self.grant)
 
     async def post_without_receipt(self, posted: PostedRecord) -> None:
         """Store and hand off a record, but do not wait for the disk. Raises Problem."""
         await self._admit(1, is_batch=False)
         posted = permitted(self._node, posted, self.grant)
-        record, _ = accepted(self._node, self._node.submit_many((posted,))[0])
+        record, _ = accepted(self._node, self._node.submit_many((posted,))[0], self.grant)
         await self._node.waiters.hand_off((record,))
 
     async def _admit(self, records: int, *, is_batch: bool) -> None:
@@ -259,10 +259,12 @@ class Publisher:
 # --- single steps, for uploads and plans, which store their record themselves -------------------------------
 
 
-def accepted(node: Core, submission: Submission) -> tuple[Record, bool]:
+def accepted(node: Core, submission: Submission, grant: Grant | None = None) -> tuple[Record, bool]:
     """Return the stored record and whether it is new. Raises Problem if it was refused."""
     record, verdict = submission.record, submission.verdict
     if verdict is not None:
+        if verdict.code == "store-full" and (slot := CURRENT_SLOT.get(None)) is not None:
+            slot.note_store_full(grant or CURRENT_GRANT.get())
         free_at = node.ends_at(record) if record is not None and record.is_tombstone else 0
         raise refusal_problem(verdict.code, verdict.reason, expires_at=free_at)
     if record is None:
@@ -373,19 +375,19 @@ def _store(node: Core, sent: Sequence[Post], grant: Grant | None) -> list[Receip
                 (refusal("" if isinstance(original, Problem) else original.id or "", posted), None)
             )
             continue
-        receipts.append(_receipt_or_refusal(node, next(following), posted.id or ""))
+        receipts.append(_receipt_or_refusal(node, next(following), posted.id or "", grant))
     return receipts
 
 
-def _receipt_or_refusal(node: Core, submission: Submission, id: str) -> Receipt:
+def _receipt_or_refusal(node: Core, submission: Submission, id: str, grant: Grant | None) -> Receipt:
     try:
-        return _receipt(node, submission)
+        return _receipt(node, submission, grant)
     except Problem as problem:
         return refusal(id, problem), None
 
 
-def _receipt(node: Core, submission: Submission) -> tuple[ReceiptView, Record]:
-    record, is_new = accepted(node, submission)
+def _receipt(node: Core, submission: Submission, grant: Grant | None = None) -> tuple[ReceiptView, Record]:
+    record, is_new = accepted(node, submission, grant)
     (view,) = _receipt_views(node, (record,), stored=is_new)
     if record.is_tombstone:
         # With its signature, anybody could replay the retraction later.

@@ -48,6 +48,9 @@ PING_LINES_MAX: Final = 20
 # How many causes of refusals on the two original routes are logged in a minute.
 CAUSE_LINES_MAX = 10
 
+# How many clients that a full store has refused are logged in a minute.
+FULL_LINES_MAX: Final = 20
+
 # The only path that takes batches.
 BATCH_ROUTE: Final = "/v1/records"
 
@@ -129,6 +132,7 @@ class Access:
         self._logged = LogLimit()
         self._pings_logged = LogLimit(PING_LINES_MAX)
         self._causes_logged = LogLimit(CAUSE_LINES_MAX)
+        self._full_logged = LogLimit(FULL_LINES_MAX)
 
     @property
     def credentials(self) -> Credentials:
@@ -446,6 +450,11 @@ class Access:
         if self._logged.allows(now_s, ("line", code)):
             facts = {} if holds_token(reason) else {"reason": reason[:CAUSE_CHARS_MAX]}
             _log.warning("refused a line of a batch", code=code, address=address, **facts)
+
+    def note_store_full(self, address: str, grant: Grant, now_s: float) -> None:
+        """Log a client that the full store has refused, so that an operator can find a runaway one."""
+        if self._full_logged.allows(now_s, (address, grant.name)):
+            _log.warning("the full store refused a client", address=address, token=grant.name or None)
 
     def note_refused_command(self, reason: str, address: str, now_s: float) -> None:
         """Log the error that a Redis client gets. Some frameworks drop it, or hide its text."""

@@ -13,6 +13,7 @@ from hypercorn.trio.worker_context import WorkerContext
 
 from api.access.browser import CURRENT_HEADERS, has_own_login
 from api.access.counter import AddressCounter
+from api.access.grant import Grant
 from api.access.pool import Crowded, Pool, share_of
 from api.access.proxies import Sender
 from api.access.rules import Access
@@ -454,6 +455,10 @@ class ClientSlot:
     def note_refused_line(self, code: str, reason: str) -> None:
         """Log why a line of the client's batch was refused."""
         self.state.access.note_refused_line(code, reason, self.client, trio.current_time())
+
+    def note_store_full(self, grant: Grant) -> None:
+        """Log that the full store has refused the client."""
+        self.state.access.note_store_full(self.client, grant, trio.current_time())
 
     @property
     def client(self) -> str:

@@ -7,7 +7,10 @@ from validator import RAW_BYTES_MAX
 # From this share of a limit on, a store is nearly full.
 NEARLY_FULL: Final = 0.9
 
-FULL_FIX: Final = "post less or with a shorter ttl, or restart that node with a higher limit"
+FULL_PAGE: Final = "docs/reference/full-stores.md"
+FULL_FIX: Final = (
+    f"post less or with a shorter ttl, or restart each full node with a higher limit ({FULL_PAGE})"
+)
 # The advice instead, on a node that `lacks_redis_ttl`.
 REDIS_FULL_FIX: Final = "let Redis messages expire early with --redis-ttl 5m, post less, or raise the limit"
 _ADVISED_REDIS_TTL_MS: Final = 300_000

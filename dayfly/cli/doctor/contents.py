@@ -33,7 +33,7 @@ def _store(node: NodeState) -> Finding:
     size = node.bytes
     size_max = limits.bytes_max
     found = f"{records} of {records_max} records, {size / 2**20:.1f} of {size_max / 2**20:.0f} MiB"
-    fix = "start the node with a larger --records-max or --bytes-max, or wait until records expire"
+    fix = "start each full node with a larger --records-max or --bytes-max, or wait until records expire"
     if lacks_redis_ttl(limits.redis_life_ms, limits.ttl_ms):
         fix = REDIS_FULL_FIX
     if is_store_full(records, records_max, size, size_max):

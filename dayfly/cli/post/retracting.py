@@ -24,6 +24,7 @@ from node.client.series import OLD_NODE, OLD_NODE_REASON, SeriesRequests
 from node.inputs.names import plain
 from node.inputs.prefix import prefix_warning
 from node.process.terminal import EXIT_PARTIAL, EXIT_REFUSED, end, tell, warn
+from node.replication.capacity import FULL_PAGE
 from node.schema.folders import RetractedIndexes
 from validator.series import name_in
 
@@ -108,6 +109,7 @@ def _retract_many(
         tell(f"if {id!r} is a name, its values and its plan remain: {OLD_NODE_REASON}")
     if state is None:
         return False
+    _warn_if_full(client)
     if key_file is None:
         _retract_series(client, state, query, as_json)
     else:  # a signature covers one id
@@ -162,6 +164,7 @@ def _retract_folder(
 
     Checks and plans stay: an alarm that is cancelled by mistake goes unnoticed until it fails to ring.
     """
+    _warn_if_full(client)
     waiting = waiting_below(client, prefix)
     counts = Counter[str]()
     reach: Reach | None = None
@@ -204,6 +207,21 @@ def _retract_folder(
     if waiting:
         sys.exit(EXIT_REFUSED)
     return bool(counts or indexes.indexes)
+
+
+def _warn_if_full(client: Client) -> None:
+    """Warn that retracting makes no room under `--records-max`. A secret must stay retractable even so."""
+    with client.ask("GET", "/v1/node") as response:
+        node = response.decode(dict[str, Any])
+    if "records" in node:
+        is_full = node["records"] + node.get("withdrawals", 0) >= node["limits"]["records_max"]
+    else:  # A limited token does not learn which limit is reached.
+        is_full = response.trouble == "full"
+    if is_full:
+        warn(
+            "the node is full, and retracting makes no room under --records-max, because each retracted id"
+            f" counts for another TTL; see {FULL_PAGE}"
+        )
 
 
 def _retract_indexes(client: Client, prefix: str, query: dict[str, str | None]) -> RetractedIndexes:

@@ -5,6 +5,7 @@ from io import BytesIO
 import pytest
 
 from tests.dayfly.commands import dayfly
+from tests.processes import cluster
 
 
 @pytest.fixture
@@ -76,3 +77,27 @@ def test_exact_takes_one_record_of_a_name(client, retract):
     (line,) = retract("--exact", "al/disk").lines
     assert (line["id"], line["result"], line["held"]) == ("al/disk", "retracted", True)
     assert [value.raw for value in client.history("al/disk")] == ["b"]
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("limit", "rights", "warns"),
+    [
+        (("--records-max", "100"), ("--read", "*"), True),
+        (("--records-max", "100"), ("--read", "junk/"), True),
+        (("--records-max", "101"), ("--read", "junk/"), False),
+        (("--bytes-max", "1MiB"), ("--read", "*"), False),
+    ],
+    ids=["full", "full, limited token", "not full", "retracting makes room"],
+)
+def test_a_full_node_warns_that_retracting_makes_no_room(limit, rights, warns, tmp_path):
+    key = tmp_path / "key"
+    dayfly("keygen", "-o", str(key))
+    with cluster("--key-file", str(key), *limit) as nodes:
+        node = nodes.add().wait_ready()
+        node.post_batch(["x"] * 99, "logs/")
+        node.post("x" * 1_040_000, "junk/1")  # This fills a store of 1 MiB.
+        made = dayfly("token", "add", "janitor", *rights, "--retract", "junk/", "--node", str(node.port))
+        done = dayfly("retract", "junk/", DAYFLY_NODE=node.url, DAYFLY_TOKEN=made.out.strip())
+    assert (done.code, [line["id"] for line in done.lines]) == (0, ["junk/1"])
+    assert ("retracting makes no room" in done.err) == warns
