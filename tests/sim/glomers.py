@@ -1,6 +1,7 @@
 """The broadcast task of Gossip Glomers (https://fly.io/dist-sys/3d/): few messages and low latency at once.
 
-Every packet takes exactly as long, and clients post 100 records a second to random nodes.
+Every packet takes exactly as long, and clients post 50 records a second to random nodes. The task makes 100
+operations a second, of which half are reads. A read needs no message here.
 """
 
 from dataclasses import asdict, dataclass
@@ -9,7 +10,7 @@ from tests.sim.scale import Cluster
 from tests.sim.scale_report import percentile
 from tests.sim.scale_scenarios import REST_S_MAX
 
-RECORDS_PER_S = 100
+RECORDS_PER_S = 50
 # The messages that carry, announce or request records.
 ABOUT_RECORDS = ("Push", "Page", "IHave", "Want", "Fetch", "Reconcile", "Reconciled")
 
