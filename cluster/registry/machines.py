@@ -25,6 +25,7 @@ from cluster.protocol.engine_io import Now
 from cluster.protocol.fields import Text
 from cluster.protocol.messages import Profile
 from cluster.protocol.table_messages import RegistryEntry
+from cluster.registry.crashes import Crashes
 from cluster.registry.table import RegistryTable, read_value
 from validator import FUTURE_MS_MAX
 
@@ -130,6 +131,7 @@ class Machines:
     ) -> None:
         self.own_id = enrolment.id if enrolment else ""
         self.recheck_s = inf
+        self.crashes = Crashes()
         self._table = table
         self._candidates = candidates
         self._liveness = liveness
@@ -242,6 +244,7 @@ class Machines:
         reached = self._liveness.reached()
         self._drop_ended(before, reached)
         self._others = self._find_others(reached, now)
+        self.crashes.follow({machine.id: machine.known for machine in self._others}, now.wall_ms)
         nodes = {bytes.fromhex(machine.node) for machine in self._others}
         self._candidates.make_optional(nodes, {machine.value.address for machine in self._others})
 

@@ -34,5 +34,9 @@ def describe_backlog(held: int, peers: Iterable[ComparedPeer]) -> str:
         return ""
     if missing == 1:
         return f"behind {name} by 1 record"
-    # The peer's count is some seconds old, so only two digits are shown.
-    return f"behind {name} by about {round(missing, 2 - len(str(missing))):,} records"
+    return f"behind {name} by {about_records(missing)}"
+
+
+def about_records(count: int) -> str:
+    """Return a text such as "about 10,000 records". A peer's count is some seconds old, so it is rounded."""
+    return f"about {round(count, 2 - len(str(count))):,} records"

@@ -122,7 +122,8 @@ class WarningsView(msgspec.Struct, frozen=True):
     `damage` is set while the node lacks entries that its saved registry has lost. `failed_parts` counts
     the internal errors of this node since its start, by part. `unsent` is there only while the node reports
     that posts may have expired before another node had them. `tokens` is there only while the node names
-    tokens that are in use and expire, and `files` only while it lacks room for files."""
+    tokens that are in use and expire, `files` only while it lacks room for files, and `machines` only while
+    another machine keeps crashing or stays behind this node."""
 
     notify: list[WarningView]
     registry: list[WarningView] = []
@@ -131,3 +132,4 @@ class WarningsView(msgspec.Struct, frozen=True):
     unsent: WarningView | msgspec.UnsetType = msgspec.UNSET
     tokens: list[WarningView] | msgspec.UnsetType = msgspec.UNSET
     files: list[WarningView] | msgspec.UnsetType = msgspec.UNSET
+    machines: list[WarningView] | msgspec.UnsetType = msgspec.UNSET

@@ -24,7 +24,8 @@ def alarm_findings(client: Client) -> Iterator[Finding]:
         yield Finding("registry", "bad", warnings.damage.found, warnings.damage.fix)
     if isinstance(warnings.unsent, WarningView):
         yield Finding("posts", "warning", warnings.unsent.found, warnings.unsent.fix)
-    for check, found in (("tokens", warnings.tokens), ("files", warnings.files)):
+    by_check = {"tokens": warnings.tokens, "files": warnings.files, "peer": warnings.machines}
+    for check, found in by_check.items():
         yield from (Finding(check, "warning", warning.found, warning.fix) for warning in found or ())
     for part, count in warnings.failed_parts.items():
         fix = "restart the node, and report the traceback in its log as a bug"

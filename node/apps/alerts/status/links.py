@@ -62,12 +62,15 @@ def member_warnings(machines: Machines) -> list[WarningView]:
 
 def backlog_warnings(held: int, peers: Sequence[PeerView], contacts: Sequence[Contact]) -> list[WarningView]:
     """Warn if this node, which has `held` records, has been behind a peer for a while."""
-    # A full store has its own warning.
-    ids = {each.node_id.hex() for each in contacts if each.can_agree and each.sync_age_s >= BEHIND_WARN_S}
-    overdue = [peer for peer in peers if peer.id in ids]
-    if backlog := describe_backlog(held, overdue):
+    if backlog := describe_backlog(held, long_out_of_sync(peers, contacts)):
         return [WarningView(f"this node is {backlog}", BEHIND_FIX)]
     return []
+
+
+def long_out_of_sync(peers: Sequence[PeerView], contacts: Sequence[Contact]) -> list[PeerView]:
+    """Return the peers that have had other records for `BEHIND_WARN_S`. A full store has its own warning."""
+    ids = {each.node_id.hex() for each in contacts if each.can_agree and each.sync_age_s >= BEHIND_WARN_S}
+    return [peer for peer in peers if peer.id in ids]
 
 
 def _named(peers: Sequence[PeerView]) -> str:

@@ -1,10 +1,11 @@
-"""When the status says that a node is behind a peer."""
+"""When the status says that a node is behind a peer, or a peer behind the node."""
 
 import pytest
 
 from cluster.engine.contacts import Contact
 from cluster.protocol.engine_io import LinkDown
 from cluster.status import PeerView
+from node.apps.alerts.status.ill_machines import trailing_warnings
 from node.apps.alerts.status.links import backlog_warnings
 from tests.fakes.mesh import Mesh
 
@@ -52,3 +53,20 @@ def test_the_time_out_of_sync_adds_up_over_links_until_the_nodes_agree():
     assert [age_after(1) for _ in range(4)] == pytest.approx([1, 2, 3, 4], abs=0.1)
     assert age_after(10) < 3
     assert age_after(1) == pytest.approx(1, abs=0.1)
+
+
+@pytest.mark.parametrize(
+    ("lacks", "age_s", "can_agree", "found"),
+    [
+        (30_123, 60, True, ["pi is behind this node by about 30,000 records"]),
+        (100, 60, True, ["pi is behind this node by about 100 records"]),
+        (99, 600, True, []),
+        (30_123, 59, True, []),
+        (30_123, 600, False, []),
+    ],
+    ids=["far", "just enough", "a stale count", "catching up", "full"],
+)
+def test_a_peer_that_stays_behind_is_named(lacks, age_s, can_agree, found):
+    pi = PeerView("01", "pi", "", "", "up", in_sync=False, records=50_000 - lacks)
+    contact = Contact(b"\x01", 0, 0, 0, True, False, 0, False, sync_age_s=age_s, can_agree=can_agree)
+    assert [warning.found for warning in trailing_warnings(50_000, [pi], [contact])] == found
