@@ -38,11 +38,17 @@ def behind_warnings(node):
     return [each for each in node.get("/v1/status")["warnings"] if "behind host1 by about" in each["found"]]
 
 
-def test_a_node_says_that_it_is_behind_until_it_has_caught_up(link):
-    with host_cluster() as cluster:
+def trailing_warnings(node):
+    return [each for each in node.get("/v1/status")["warnings"] if "host2 is behind this" in each["found"]]
+
+
+@pytest.mark.alarm(rings="trailing", ends="trailing")
+def test_a_node_says_that_it_is_behind_until_it_has_caught_up(link, tmp_path):
+    with host_cluster("--down-after", "5m") as cluster:
         cluster.constants["node.apps.alerts.status.links.BEHIND_WARN_S"] = 0
-        shop = cluster.add_on(link.hosts[0], multicast=False)
-        vps = cluster.add_on(link.hosts[1], "--join", f"{shop.host.address}:{PEER_PORT}", multicast=False)
+        shop = cluster.add_on(link.hosts[0], "--data-dir", str(tmp_path / "shop"), multicast=False)
+        join = ("--join", f"{shop.host.address}:{PEER_PORT}")
+        vps = cluster.add_on(link.hosts[1], "--data-dir", str(tmp_path / "vps"), *join, multicast=False)
         cluster.wait_linked()
         link.shape = Shape(256, 20, 1)
         shop.post_batch([secrets.token_urlsafe(3000) for _ in range(1000)], "till/")
@@ -51,10 +57,13 @@ def test_a_node_says_that_it_is_behind_until_it_has_caught_up(link):
         assert ready_finding(vps).startswith("the node is behind host1 by about ")
         assert vps.get("/v1/status")["ok"]
         assert vps.answers
+        wait_until(lambda: trailing_warnings(shop), "the other node's status warns too")
+        assert shop.get("/v1/status")["ok"]
 
         link.shape = FAST
         cluster.wait_equal(1000)
         assert behind_warnings(vps) == []
+        wait_until(lambda: not trailing_warnings(shop), "the other node has the new count")
         assert ready_finding(vps) == "the node has caught up with its cluster"
 
 

@@ -27,6 +27,7 @@ def test_only_a_restart_without_a_goodbye_counts(how, count, walls):
     assert (crashes(pi, nas), crashes(pi, desk), crashes(nas, desk)) == (count, count, 0)
 
 
+@pytest.mark.alarm(silent="crashes")
 def test_a_laptop_that_sleeps_or_roams_blames_nobody():
     house = House((10, 10, 0))
     nas, _, laptop = house.boxes
@@ -42,6 +43,7 @@ def test_a_laptop_that_sleeps_or_roams_blames_nobody():
     assert (crashes(nas, laptop), crashes(laptop, nas)) == (0, 0)
 
 
+@pytest.mark.alarm(ends="crashes")
 def test_a_crash_is_forgotten_after_ten_minutes_also_by_a_laptop_that_has_slept():
     house = House((10, 10, 0))
     nas, pi, laptop = house.boxes

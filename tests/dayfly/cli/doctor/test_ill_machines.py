@@ -10,6 +10,7 @@ from tests.processes import cluster, free_port
 
 
 @pytest.mark.heavy
+@pytest.mark.alarm(rings="crashes")
 def test_three_crashes_are_a_warning_and_clean_restarts_are_not(tmp_path):
     key, peer = tmp_path / "key", f"127.0.0.1:{free_port()}"
     dayfly("keygen", "-o", str(key))
