@@ -210,6 +210,7 @@ class Inbox(Client):
         super().__init__(story, rng)
         self.box = story.disk.path / "box/in"
         self.deleted = set()
+        self._disk_id = None
 
     def step(self):
         self._send(self.rng.choice(["prices.csv", "deep/er/notes.txt", self.new("once/")]))
@@ -224,6 +225,9 @@ class Inbox(Client):
         return data
 
     def check(self):
+        # The id of XFS changes with the loop device. The manual says that deleted files may then come back.
+        if (disk_id := os.statvfs(self.story.disk.path).f_fsid) != self._disk_id:
+            self._disk_id, self.deleted = disk_id, set()
         for name in ("prices.csv", "deep/er/notes.txt"):
             self._wait_saved(self.box / name, self._send(name))
         assert not list(self.box.rglob("* (*"))

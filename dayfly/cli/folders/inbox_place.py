@@ -14,9 +14,10 @@ The user must confirm another folder with `--adopt`, except in these cases:
 - The folder replaces one that was deleted while the inbox ran.
 - The inbox had to create the folder.
 
-FAT and some network file systems can give a folder a new identity at each mount. There, deleted files may
-come back once, and an emptied folder may need `--adopt`. Two disks that take turns at one mount point are
-told apart only if their file systems have ids of their own, as ext4 has.
+FAT and some network file systems can give a folder a new identity at each mount, and XFS does when its
+device gets another number. There, deleted files may come back once, and an emptied folder may need `--adopt`.
+Two disks that take turns at one mount point are told apart only if their file systems have ids of their own,
+as ext4 has.
 """
 
 import errno
@@ -106,8 +107,14 @@ class InboxPlace:
         if depth < known.mount_depth or mark == self._rejected_mark:
             return False
         # A folder gets another mark if it is restored, and on FAT whenever it is mounted.
-        self._rejected_mark = "" if any(map(self._holds, self._state.all_saved())) else mark
+        entries = self._state.all_saved() + self._being_renamed()
+        self._rejected_mark = "" if any(map(self._holds, entries)) else mark
         return not self._rejected_mark
+
+    def _being_renamed(self) -> list[Saved]:
+        """Return the files that may have got their paths just before a crash."""
+        begun = map(self._state.begun, self._state.begun_names())
+        return [each.renaming for each in begun if each is not None and each.renaming]
 
     def _holds(self, saved: Saved) -> bool:
         with suppress(OSError):
@@ -115,10 +122,10 @@ class InboxPlace:
         return False
 
     def _forget_what_is_missing(self) -> None:
-        for name in self._state.begun_names():
-            begun = self._state.begun(name)
-            if begun is not None and begun.renaming:
-                self._state.end(name)
+        for saved in self._being_renamed():
+            if self._holds(saved):
+                self._state.save(saved)
+            self._state.end(saved.name)
         at_ms = now_ms()
 
         def stays(saved: Saved) -> bool:

@@ -1,15 +1,18 @@
 """An inbox whose folder is away, and the paths of files with generated ids."""
 
+import hashlib
 import os
 import shutil
 import sqlite3
 from contextlib import closing
 
 import pytest
+from msgspec.structs import replace
 
 from dayfly.cli.clock import now_ms
+from dayfly.cli.folders.inbox_place import InboxPlace
 from dayfly.cli.folders.inbox_rules import version_in
-from dayfly.cli.folders.inbox_state import state_path
+from dayfly.cli.folders.inbox_state import Begun, InboxState, Saved, state_path
 from node.client import Client
 from node.names.new_id import new_id
 from tests.api.nodes import lone_node
@@ -118,6 +121,22 @@ def test_a_folder_that_is_deleted_and_made_again_is_filled_anew(node, inbox, tmp
         running.says("is missing")
         box.mkdir()
         running.has("a", b"1")
+
+
+def test_a_file_that_was_renamed_just_before_a_crash_stays_ours_if_the_folder_gets_another_mark(tmp_path):
+    """XFS derives its id from the device's number, which can change at a boot."""
+    (box := tmp_path / "box").mkdir()
+    (box / "renamed").write_bytes(b"1")
+    sha256 = hashlib.sha256(b"1").hexdigest()
+    with closing(InboxState(tmp_path / "state")) as state, closing(InboxPlace(box, state)) as place:
+        assert place.enter() == ""
+        for name in ("renamed", "missing"):
+            entry = Saved(name, name, 1, "d", now_ms() + 60_000, 1, sha256, name, 1, name, ours=True)
+            state.begin(Begun(name, ".dayfly-0", sha256, renaming=entry))
+        state.set_folder(replace(state.folder(), mark="another"))
+        assert place.enter() == ""
+        assert [(each.name, each.ours) for each in state.all_saved()] == [("renamed", True)]
+        assert state.begun_names() == []
 
 
 def test_a_path_begins_with_what_the_id_has_before_its_generated_part(node):
