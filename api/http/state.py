@@ -41,6 +41,9 @@ IN_USE_S: Final = 2.0
 # opens new connections while it is about to use its idle ones.
 PATIENCE_S: Final = 0.25
 
+# As many as a browser opens.
+FEW_CONNECTIONS_MAX: Final = 6
+
 # A WebSocket may always hold this much, so that others cannot keep it from subscribing.
 HELD_BYTES_FREE: Final = 4096
 
@@ -165,15 +168,24 @@ class ServerState:
             return address
         return TOTAL if self._slots_taken >= self.limits.requests_max else None
 
-    def is_crowded(self, address: str | None) -> bool:
+    def is_crowded(self, address: str | None, *, was_kept: bool) -> bool:
         """Return whether an answer should end its connection, with `Connection: close`.
 
         That holds in the last eighth of a limit. These slots then come free by themselves, so a new
-        connection waits only for a request in progress. A limit under 8 has no such slots.
+        connection waits only for a request in progress. A limit under 8 has no such slots, so it also holds
+        at a limit while connections wait.
+
+        A flood must not displace a publisher at work, which might not get a slot again. So near the total
+        limit, a connection that `was_kept` after an earlier answer stays if its address has only a few.
         """
-        if self.waiting_count and self.full(address) is not None:
+        is_at = _is_near_or_at if self.waiting_count else _is_near
+        if self.has_its_share(address, is_at):
             return True
-        return _is_near(self._slots_taken, self._slots_max) or self.has_its_share(address, _is_near)
+        if not is_at(self._slots_taken, self._slots_max):
+            return False
+        return not (
+            was_kept and address and self.connections_by_address.count(address) <= FEW_CONNECTIONS_MAX
+        )
 
     def make_room(self, address: str | None, *, is_patient: bool = False) -> str | None:
         """At a limit, close the connection that has been idle longest. Then return what `full` does.
@@ -374,7 +386,7 @@ class ClientSlot:
         expects_request: the current request only prepares the next, so the connection is not idle after it.
         repeats_requests: the client repeats a request if its connection closes, as the Python client does.
         is_leaving: the current answer has `Connection: close`, to free the slot.
-        kept_s: when the connection last became idle.
+        kept_s: when the connection last became idle, or minus infinity.
     """
 
     __slots__ = (
@@ -400,7 +412,7 @@ class ClientSlot:
         self.expects_request = False
         self.repeats_requests = False
         self.is_leaving = False
-        self.kept_s = 0.0
+        self.kept_s = -math.inf
         self.is_closed = False
 
     async def open(self) -> bool:
@@ -516,8 +528,8 @@ class ClientSlot:
 
     def announces_close(self) -> bool:
         """Decide whether the answer that begins now is the last on this connection, to free its slot."""
-        if self.subscriber is None and not self.expects_request and self.state.is_crowded(self._own):
-            self.is_leaving = True
+        if self.subscriber is None and not self.expects_request:
+            self.is_leaving |= self.state.is_crowded(self._own, was_kept=self.kept_s > -math.inf)
         return self.is_leaving
 
     def release(self) -> None:
@@ -529,6 +541,10 @@ class ClientSlot:
 
 def _is_near(count: int, limit: int) -> bool:
     return count > limit - limit // 8
+
+
+def _is_near_or_at(count: int, limit: int) -> bool:
+    return count >= limit - limit // 8
 
 
 def _hypercorn_config(limits: HttpLimits) -> Config:

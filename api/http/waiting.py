@@ -27,7 +27,7 @@ class WaitingRoom:
 
     async def wait(self, address: str, full: Callable[[], str | None]) -> None:
         """Wait until `full` returns None instead of `address` or `TOTAL`. The caller takes the room."""
-        key = None
+        key: str | None = None
         limit = address if self.has_queue(address) else full()
         try:
             while limit is not None:

@@ -73,11 +73,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
     @_broadcast
     async def broadcast() -> Response:
         """Stream the files of an HTML form to external servers, and keep those that fit on the node."""
-        _require_form()
-        address = client_address(request.scope)
-        await broadcasts.wait(address, Exchange.of(request.scope).state.limits.upload_wait_s)
-        with broadcasts.one(address):
-            return await Broadcast(receiver).answer()
+        return await _broadcast_form(receiver, broadcasts)
 
     @routes.post("/upload")
     @needs(Need.POST)
@@ -125,6 +121,14 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
 
     page = read_static(FOLDER / "testpage.html")
     return routes
+
+
+async def _broadcast_form(receiver: Receiver, broadcasts: Slots) -> Response:
+    _require_form()
+    address = client_address(request.scope)
+    await broadcasts.wait(address, Exchange.of(request.scope).state.limits.upload_wait_s)
+    with broadcasts.one(address):
+        return await Broadcast(receiver).answer()
 
 
 async def _receive_form(receiver: Receiver, id: str | None) -> list[ReceivedFile]:

@@ -55,6 +55,18 @@ async def test_near_a_limit_answers_announce_the_close_and_nobody_waits(monkeypa
         assert {(await client.ask(POST)).status for client in clients[:kept]} == {201}
 
 
+async def test_near_the_total_a_large_pool_yields_and_a_single_publisher_stays():
+    async with running(PlainApp(), SMALL) as server:
+        publisher, pool = await server.client("127.0.0.2"), [await server.client() for _ in range(8)]
+        for client in (publisher, *pool):
+            await client.ask(GET)
+        for number in range(1, 22):
+            await server.client(f"127.0.1.{number}")
+        await eventually(lambda: server.statistics.connections_open == 30)
+        assert "connection" not in (await publisher.ask(GET)).headers
+        assert (await pool[0].ask(GET)).headers["connection"] == "close"
+
+
 async def test_a_connection_in_use_does_not_yield_to_its_own_address_unannounced(monkeypatch):
     monkeypatch.setattr("api.http.state.IN_USE_S", 3600)
     async with running(PlainApp(), HttpLimits(requests_max=2, connections_per_address_max=1)) as server:
