@@ -20,8 +20,12 @@ With --scenario one large cluster starts, settles and is measured (docs/referenc
 With --scenario, --nodes can be given several times. The result is a table with all sizes, or a picture
 (--plot).
 
+With --all, all simulations of tests/sim share the cores for --minutes. They begin at seeds that earlier
+releases have not tried, or at --seed. The output says how far each came, and how to repeat a failure.
+
 \b
 Try it:
+  python scripts/simulate.py --all
   python scripts/simulate.py --seeds 1000
   python scripts/simulate.py --seed 48 --trace
   python scripts/simulate.py --seeds 0-99 --nodes 12 --loss 0.2 --json
@@ -34,6 +38,7 @@ Exit codes:
   0  all promises were kept
   1  a promise was broken; the output names it
   2  wrong usage
+  3  with --all: nothing failed, but the time was too short for a simulation
 """
 
 import json
@@ -47,15 +52,18 @@ import click
 # Import the packages of this checkout, even if Dayfly is not installed.
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from scripts.simulations.budget import first_new_seed, run_all
 from scripts.simulations.plot import check_plot, draw
 from scripts.simulations.seeds import again, run_seeds, show_summary, summary
 from scripts.simulations.sweep import SCENARIOS, held, run_sweep, show_sweep
+from tests.seeds import parse_seeds
 from tests.sim.plan import SHAPES, Options
 from tests.sim.scale import Setup
 from tests.sim.scale_members import SHARED_FROM
 from tests.sim.world import Violation
 
 SEEDS_DEFAULT = "100"
+MINUTES_DEFAULT = 30
 # Without --scenario all stores are checked every second, so a larger cluster would take minutes.
 DRAWN_NODES_MAX = 60
 
@@ -70,9 +78,8 @@ def _seeds(context: click.Context, parameter: click.Parameter, text: str | None)
     """Parse `COUNT` or `FROM-TO`, inclusive."""
     if text is None:
         return None
-    first, dash, last = text.partition("-")
     try:
-        found = range(int(first), int(last) + 1) if dash else range(int(first))
+        found: range = parse_seeds(text)
     except ValueError:
         raise click.BadParameter(
             "write a number of seeds (100) or a range (0-99)", context, parameter
@@ -83,6 +90,10 @@ def _seeds(context: click.Context, parameter: click.Parameter, text: str | None)
 
 
 @click.command(help=__doc__, context_settings={"help_option_names": ["-h", "--help"]})
+@click.option("--all", "everything", is_flag=True, help="Run all simulations within --minutes.")
+@click.option(
+    "--minutes", type=click.FloatRange(0, min_open=True), help=f"The time for --all [{MINUTES_DEFAULT}]."
+)
 @click.option("--seed", type=click.IntRange(0), help="Run only this seed. With --scenario the default is 0.")
 @click.option("--seeds", callback=_seeds, metavar="COUNT|FROM-TO", help=f"Default: {SEEDS_DEFAULT}.")
 @click.option(
@@ -136,6 +147,8 @@ def _seeds(context: click.Context, parameter: click.Parameter, text: str | None)
     help="Print NDJSON: one line for each seed and one for the total, or one line for each size.",
 )
 def simulate(
+    everything: bool,
+    minutes: float | None,
     seed: int | None,
     seeds: range | None,
     scenario: str | None,
@@ -152,6 +165,14 @@ def simulate(
     trace: bool,
     as_json: bool,
 ) -> None:
+    if everything:
+        given = click.get_current_context().params
+        others = [value for name, value in given.items() if name not in ("everything", "minutes", "seed")]
+        if any(value is not None and value is not False and value != () for value in others):
+            raise click.UsageError("--all works only with --minutes and --seed")
+        sys.exit(run_all(60 * (minutes or MINUTES_DEFAULT), first_new_seed() if seed is None else seed))
+    if minutes is not None:
+        raise click.UsageError("--minutes works only with --all")
     if seed is not None and seeds is not None:
         raise click.UsageError("use either --seed or --seeds, not both")
     if scenario is None:

@@ -3,10 +3,16 @@
 import pytest
 
 from cluster.files.swarm import Swarm
-from tests.planted.bug import Bug, case
+from tests.planted.bug import Bug, Catcher
 from tests.sim import test_swarm
 
-SWARM_SEEDS = case(test_swarm.test_all_nodes_get_all_chunks_that_survive, test_swarm.SEEDS)
+
+def run_swarm_seeds() -> None:
+    for seed in test_swarm.SEEDS:
+        test_swarm.test_all_nodes_get_all_chunks_that_survive(seed)
+
+
+SWARM_SEEDS = Catcher("tests/sim/test_swarm.py::test_all_nodes_get_all_chunks_that_survive", run_swarm_seeds)
 
 
 def served_chunks_stay_unsent(patch: pytest.MonkeyPatch) -> None:

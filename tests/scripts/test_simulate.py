@@ -62,6 +62,8 @@ def test_a_seed_replays_exactly_in_another_process() -> None:
     ("arguments", "told"),
     [
         (["--seed", "1", "--seeds", "2"], "not both"),
+        (["--all", "--loss", "0"], "--all works only with --minutes and --seed"),
+        (["--minutes", "1"], "--minutes works only with --all"),
         (["--seeds", "x"], "write a number of seeds"),
         (["--seeds", "5-4"], "the range is empty"),
         (["--nodes", "1"], "2<=x<=20000"),

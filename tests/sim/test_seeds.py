@@ -11,6 +11,7 @@ import pytest
 
 from cluster.protocol.codec import encode
 from cluster.protocol.messages import Message, Peers, Ping
+from tests.seeds import seeds
 from tests.sim.checks import anytime
 from tests.sim.faults import MENU
 from tests.sim.host import Host
@@ -26,14 +27,23 @@ SEEDS = 100
 CHUNK = 10
 
 # Run a seed, or return the report of its first run.
-seeds = cache(run_seed)
+report_of = cache(run_seed)
 
 
 @pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
 @pytest.mark.heavy
 def test_every_promise_holds_whatever_the_seed_draws(first: int) -> None:
     """No check fails during the faults, after them, or at the end."""
-    check([seeds(seed) for seed in range(first, first + CHUNK)])
+    check([report_of(seed) for seed in range(first, first + CHUNK)])
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.heavy
+def test_every_promise_holds(seed: int) -> None:
+    """The same for single seeds, which `SEEDS` and `scripts/simulate.py --all` choose."""
+    report = report_of(seed)
+    assert report.failure is None, "\n".join(told(report))
+    assert report.delivered == report.due
 
 
 @pytest.mark.parametrize(
@@ -60,7 +70,7 @@ def told(report: Report) -> list[str]:
 @pytest.mark.timeout(1800)
 def test_clusters_are_of_every_size_and_every_fault_strikes_the_large_ones_too() -> None:
     """A fault that no seed chooses would test nothing."""
-    reports = [seeds(seed) for seed in range(SEEDS)]
+    reports = [report_of(seed) for seed in range(SEEDS)]
     sizes = Counter(len(r.plan.machines) for r in reports)
     assert (min(sizes), max(sizes)) == (5, NODES_MAX)
     for least in (0, MANY_NODES):

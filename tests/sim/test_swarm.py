@@ -14,10 +14,9 @@ SEEDS = seeds(30)
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("numbers", [SEEDS[first : first + 10] for first in range(0, len(SEEDS), 10)])
-def test_all_nodes_get_all_chunks_that_survive(numbers) -> None:
-    for seed in numbers:
-        run_swarm_seed(seed)
+@pytest.mark.parametrize("seed", SEEDS)
+def test_all_nodes_get_all_chunks_that_survive(seed) -> None:
+    run_swarm_seed(seed)
 
 
 @pytest.mark.heavy_after_first

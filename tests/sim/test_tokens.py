@@ -1,6 +1,5 @@
 """The token table in virtual time, with cuts, crashes, restarts and failing disks."""
 
-import os
 from dataclasses import replace
 from itertools import combinations
 from random import Random
@@ -18,6 +17,7 @@ from cluster.tokens import table
 from cluster.tokens.access import NodeAccess
 from cluster.tokens.entry import Entry, key_of
 from cluster.tokens.service import old_nodes
+from tests.seeds import seeds
 from tests.sim.host import SYNC_INTERVAL_S, Host
 from tests.sim.world import Machine, World
 
@@ -190,7 +190,7 @@ def run_months(seed):
 
 
 @pytest.mark.heavy_after_first
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "5"))))
+@pytest.mark.parametrize("seed", seeds(5))
 def test_expired_tokens_make_room_and_no_valid_one_is_lost(seed, monkeypatch):
     monkeypatch.setattr(table, "KEPT_MAX", 12)  # So small that valid tokens are often next in line.
     monkeypatch.setattr(table, "WITNESSES", 6)
