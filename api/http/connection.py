@@ -88,6 +88,7 @@ class ClientConnection:
         self._sealed = b""  # what `_write_now` has sealed and not written; it goes before all other bytes
         self._bytes_at_deadline = b""
         self._linger_s = 0.0
+        self._accepted_s = trio.current_time()
 
     async def run(self) -> None:
         try:
@@ -156,6 +157,7 @@ class ClientConnection:
                     send=self._handle,
                     slot=self._slot,
                 )
+                self._keep_while_unused()
                 await self._read()
         self._count_cut(self._all_tasks.cancelled_caught)
 
@@ -184,9 +186,17 @@ class ClientConnection:
             self._state.idle.discard(self._reading)
             self._state.kept.pop(self._slot, None)
 
+    def _keep_while_unused(self) -> None:
+        """Let the connection yield like an idle one until its first request. Pools open spare ones.
+
+        Its wait for a slot counts as idle time, unless the client has sent something, or had to wait for TLS.
+        """
+        was_silent = self._tls is None and not self._transport.socket.is_readable()
+        self._slot.keep(self._end_if_idle, self._accepted_s if was_silent else trio.current_time())
+
     def _end_if_idle(self) -> bool:
         """End the connection to make room for another. Return False if a request has begun to arrive."""
-        if not self._idle or self._http.finished or not self._http.between_requests:
+        if self._http.finished or not self._http.between_requests:
             return False
         if self._transport.socket.is_readable():
             return False

@@ -53,8 +53,8 @@ AWAITED_PER_ADDRESS_MAX: Final = AWAITED_RECORDS_MAX * 15 // 16
 # The slot of the connection that the current task serves.
 CURRENT_SLOT: Final = ContextVar["ClientSlot"]("slot")
 
-# The connections that have answered a request and wait for the next, longest idle first. Each has a function
-# that ends it, or returns False if its next request has begun to arrive.
+# The connections that wait for a request, longest idle first. Each has a function that ends it, or returns
+# False if that request has begun to arrive.
 KeptConnections = dict["ClientSlot", Callable[[], bool]]
 
 _log = Logger("api.http.state")
@@ -386,10 +386,11 @@ class ClientSlot:
         expects_request: the current request only prepares the next, so the connection is not idle after it.
         repeats_requests: the client repeats a request if its connection closes, as the Python client does.
         is_leaving: the current answer has `Connection: close`, to free the slot.
-        kept_s: when the connection last became idle, or minus infinity.
+        kept_s: when the connection last became idle.
     """
 
     __slots__ = (
+        "_has_answered",
         "_own",
         "counted",
         "expects_request",
@@ -412,7 +413,8 @@ class ClientSlot:
         self.expects_request = False
         self.repeats_requests = False
         self.is_leaving = False
-        self.kept_s = -math.inf
+        self.kept_s = 0.0
+        self._has_answered = False
         self.is_closed = False
 
     async def open(self) -> bool:
@@ -529,7 +531,8 @@ class ClientSlot:
     def announces_close(self) -> bool:
         """Decide whether the answer that begins now is the last on this connection, to free its slot."""
         if self.subscriber is None and not self.expects_request:
-            self.is_leaving |= self.state.is_crowded(self._own, was_kept=self.kept_s > -math.inf)
+            self.is_leaving |= self.state.is_crowded(self._own, was_kept=self._has_answered)
+        self._has_answered = True
         return self.is_leaving
 
     def release(self) -> None:

@@ -80,6 +80,16 @@ async def test_a_connection_in_use_does_not_yield_to_its_own_address_unannounced
         assert (await waiting.answer()).status == 200
 
 
+async def test_a_connection_that_was_never_used_yields(monkeypatch):
+    """Go's pool opens spare connections, and its requests may wait on others behind them."""
+    monkeypatch.setattr("api.http.state.IN_USE_S", 0)
+    async with running(PlainApp(), HttpLimits(requests_max=1, head_timeout_s=3600)) as server:
+        spare = await server.client()
+        await eventually(lambda: server.statistics.connections_open == 1)
+        assert (await (await server.client()).ask(GET)).status == 200
+        assert (await spare.rest(), server.statistics.connections_cut) == (b"", 0)
+
+
 async def test_large_bodies_wait_instead_of_filling_the_memory_with_their_first_halves():
     request = rawhttp.post(b"x" * 200_000, "/v1/records")
     async with live(HttpLimits(body_bytes_max=200_000, bodies_bytes_max=1_200_000)) as it:
