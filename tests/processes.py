@@ -186,7 +186,7 @@ class NodeProcess:
     def start(self) -> Self:
         """Start the process, but do not wait until it is ready."""
         environment = {k: v for k, v in os.environ.items() if not k.startswith("DAYFLY_")}
-        environment["PYTHONPATH"] = str(self.code)
+        environment["PYTHONPATH"] = str(self.code.absolute())
         if self.starts_as_copy:
             constants = dict(self.constants)
             if self.alone():
