@@ -14,6 +14,7 @@ FAULTS = {
     "version 4": ("a003020102", "a003020103"),
     "ECDSA with NULL parameters": ("300a06082a8648ce3d040302", "300c06082a8648ce3d0403020500"),
     "an X.400 address": ("82096c6f63616c686f7374", "a309300704056161616161"),
+    "a bit string as its name": ("0c096c6f63616c686f7374", "0309006f63616c686f7374"),
 }
 """Mistakes of programs that make certificates: the right bytes, and the wrong ones."""
 

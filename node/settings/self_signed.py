@@ -21,7 +21,13 @@ VALIDITY: Final = timedelta(days=824)
 BACKDATED: Final = timedelta(days=2)
 
 # What `cryptography` raises when it reads a malformed certificate. OpenSSL serves many of these.
-MALFORMED: Final = (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)
+MALFORMED: Final = (
+    ValueError,
+    TypeError,  # for a bit string in a name
+    x509.InvalidVersion,
+    x509.DuplicateExtension,
+    x509.UnsupportedGeneralNameType,
+)
 
 _LABEL: Final = "Dayfly on"
 
@@ -45,7 +51,7 @@ def new_private_key() -> bytes:
 
 
 def self_signed(private_key: bytes, hosts: Sequence[str], wall_ms: int) -> bytes:
-    """Return PEM for localhost and `hosts`, which are names or IP addresses. Raises one of `MALFORMED`."""
+    """Return PEM for localhost and `hosts`, which are names or IP addresses. Raises ValueError."""
     key = serialization.load_pem_private_key(private_key, None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ValueError("it is not an EC key")
@@ -113,11 +119,14 @@ def read_expiry(der: bytes) -> Expiry | None:
 
 def is_ours(certificate: x509.Certificate) -> bool:
     """Return whether `self_signed` has made it."""
-    return certificate.issuer.rfc4514_string().startswith(f"CN={_LABEL}")
+    try:
+        return certificate.issuer.rfc4514_string().startswith(f"CN={_LABEL}")
+    except MALFORMED:  # The dates may still be readable, and the warning of the expiry needs only those.
+        return False
 
 
 def valid_hosts(certificate: x509.Certificate) -> frozenset[str]:
-    """Return its names and addresses. Raises ValueError."""
+    """Return its names and addresses. Raises one of `MALFORMED`."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:

@@ -19,7 +19,7 @@ from dayfly.running.local import (
 )
 from node.client import NodeUnreachable
 from node.http_client.connection import fingerprint_of
-from node.settings.self_signed import new_private_key, self_signed
+from node.settings.self_signed import new_private_key, read_expiry, self_signed
 from tests.api.nodes import lone_node
 from tests.certificates import FAULTS, make_certificate, make_malformed_certificate
 from tests.dayfly.cli.fake_nodes import impostor
@@ -196,11 +196,14 @@ def test_reload_serves_a_malformed_certificate_as_a_start_does(tmp_path, reload)
             der = make_malformed_certificate(tmp_path, fault)
             done = reload()
             assert (done.code, served()) == (0, der), done.err
-            assert ("cannot read its dates" in done.out) == (fault != "an X.400 address")
+            has_dates = fault in ("an X.400 address", "a bit string as its name")
+            assert ("cannot read its dates" not in done.out) == has_dates
+            assert (read_expiry(der) is not None) == has_dates  # The node's health check calls this.
             (local,) = running_nodes()
             assert ask_as_admin(local, "GET", "/v1/phone", dict)["codes"]
             (finding,) = certificate_findings(der, [], wall_ms=0)
-            assert finding.found == "the certificate could not be checked"
+            is_checked = fault == "a bit string as its name"
+            assert ("is not valid before" if is_checked else "could not be checked") in finding.found
 
 
 def fail_unexpectedly(*_):
