@@ -8,7 +8,7 @@ from tests.sim.clocks.seeds import Run
 SEEDS = seeds(12, quick=3)
 # In these, the time of a report from a clock that was ahead comes: it seems to disprove an alarm, to be a new
 # report, or to be the same as a new one. In 77 it is the time of a ticket, which must not make two senders.
-SEEDS += [seed for seed in (77, 200, 237, 312) if seed >= len(SEEDS)]
+SEEDS += [pytest.param(seed, id=f"pinned {seed}") for seed in (77, 200, 237, 312)]
 
 
 @pytest.mark.heavy
