@@ -38,7 +38,7 @@ Exit codes:
   0  all promises were kept
   1  a promise was broken; the output names it
   2  wrong usage
-  3  with --all: nothing failed, but the time was too short for a simulation
+  3  with --all: nothing failed, but the run was interrupted or too short for a simulation
 """
 
 import json

@@ -10,7 +10,6 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -43,7 +42,7 @@ def first_new_seed(root: Path = ROOT) -> int:
 
 
 def run_all(budget_s: float, first_seed: int, root: Path = ROOT) -> int:
-    """Return the exit code. Ctrl-C ends the run early, with its results."""
+    """Return the exit code. Ctrl-C ends the run early, with its results, but never with 0."""
     end_s = time.monotonic() + budget_s - RESERVE_S
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     click.echo(f"{budget_s / 60:g} min on {cores} cores, from seed {first_seed}")
@@ -53,10 +52,14 @@ def run_all(budget_s: float, first_seed: int, root: Path = ROOT) -> int:
         click.echo("no simulation has run: the time was too short to find them; raise --minutes", err=True)
         return 3
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with suppress(KeyboardInterrupt), tempfile.TemporaryDirectory(prefix="dayfly-sim-") as scratch:
-        _share(simulations, cores, end_s, root, scratch)
-    signal.signal(signal.SIGTERM, before)
-    return _show(simulations)
+    try:
+        with tempfile.TemporaryDirectory(prefix="dayfly-sim-") as scratch:
+            _share(simulations, cores, end_s, root, scratch)
+    except KeyboardInterrupt:
+        return _show(simulations, was_interrupted=True)
+    finally:
+        signal.signal(signal.SIGTERM, before)
+    return _show(simulations, was_interrupted=False)
 
 
 def find_simulations(first_seed: int, root: Path, timeout_s: float | None = None) -> list[Simulation]:
@@ -64,7 +67,7 @@ def find_simulations(first_seed: int, root: Path, timeout_s: float | None = None
     found = subprocess.run(
         _pytest("--collect-only", "-q", FOLDER),
         cwd=root,
-        env=_environment(f"SEEDS={MARK_SEED}-{MARK_SEED}"),
+        env=_environment(f"SEEDS={MARK_SEED}-{MARK_SEED}") | {LONG: "1"},  # a long form may add cases
         capture_output=True,
         text=True,
         timeout=timeout_s,
@@ -150,7 +153,7 @@ def _share(simulations: list[Simulation], cores: int, end_s: float, root: Path, 
             one.end()
 
 
-def _show(simulations: list[Simulation]) -> int:
+def _show(simulations: list[Simulation], *, was_interrupted: bool) -> int:
     """Print a row for each simulation, and return the exit code."""
     click.echo(f"{'':<54}{'seeds':>7}{'time':>7}  result")
     for subject in sorted({one.subject for one in simulations}):
@@ -165,6 +168,9 @@ def _show(simulations: list[Simulation]) -> int:
     if commands := [command for one in simulations for command in one.failed]:
         click.echo("\n".join(["to repeat the failures:", *commands]))
         return 1
+    if was_interrupted:
+        click.echo("nothing failed, but the run was interrupted")
+        return 3
     if short := sum(one.verdict != "passed" for one in simulations):
         click.echo(f"nothing failed, but the time was too short for {short} simulations; raise --minutes")
         return 3

@@ -69,7 +69,7 @@ def test_every_simulation_of_the_manual_is_found():
     listed = set(re.findall(r"^\|.*\| `(tests/sim/\S+)` \|$", section, re.MULTILINE))
     assert {one.subject for one in found if not one.cases} == listed
     long = {one.test.rpartition("/")[2] for one in found if one.cases}
-    assert long >= {"test_days.py", "test_full_stores.py", "test_year.py"}
+    assert long >= {"test_days.py", "test_fleet.py", "test_full_stores.py", "test_year.py"}
 
 
 def project(root, monkeypatch, source):
@@ -90,8 +90,9 @@ def test_a_failed_seed_comes_with_the_command_that_repeats_it(tmp_path, monkeypa
 def test_toy(seed):
     assert seed < 102, "a record is lost"
 
-def test_long():
-    assert os.environ["DAYFLY_TEST_LONG"]
+if os.environ.get("DAYFLY_TEST_LONG"):
+    def test_long():
+        assert os.environ["DAYFLY_TEST_LONG"]
 """
     assert run_all(250, 100, project(tmp_path, monkeypatch, source)) == 1
     shown = capsys.readouterr()
@@ -107,3 +108,16 @@ def test_a_simulation_that_outlasts_the_budget_is_ended_and_has_not_passed(tmp_p
     source = '@pytest.mark.parametrize("seed", seeds(1))\ndef test_toy(seed):\n    time.sleep(3600)\n'
     assert run_all(RESERVE_S + 3, 100, project(tmp_path, monkeypatch, source)) == 3
     assert "passed" not in capsys.readouterr().out
+
+
+@pytest.mark.heavy
+def test_an_interrupted_run_has_not_passed(tmp_path, monkeypatch, capsys):
+    def choose_until_a_seed_has_passed(simulations):
+        if simulations[0].passed:
+            raise KeyboardInterrupt
+        return choose(simulations)
+
+    monkeypatch.setattr("scripts.simulations.budget.choose", choose_until_a_seed_has_passed)
+    source = '@pytest.mark.parametrize("seed", seeds(1))\ndef test_toy(seed):\n    pass\n'
+    assert run_all(250, 100, project(tmp_path, monkeypatch, source)) == 3
+    assert capsys.readouterr().out.endswith("  passed\nnothing failed, but the run was interrupted\n")

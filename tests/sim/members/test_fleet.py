@@ -1,5 +1,6 @@
 """Machines are watched with partial views. `SEEDS=300` runs more; `FleetRun(seed, print)` traces."""
 
+import os
 from collections import Counter
 
 import pytest
@@ -27,8 +28,12 @@ def received(monkeypatch):
     return counts
 
 
+# Only every 50th seed has the default `--mesh-max`, and a run with a time budget does not get that far.
+LARGE = [pytest.param(49, id="large")] if os.environ.get("DAYFLY_TEST_LONG") else []
+
+
 @pytest.mark.heavy
-@pytest.mark.parametrize("seed", seeds(2))
+@pytest.mark.parametrize("seed", [*seeds(2), *LARGE])
 def test_each_death_and_each_return_is_told_once(seed):
     FleetRun(seed).run()
 
