@@ -145,3 +145,15 @@ async def test_a_full_disk_rings_until_space_is_freed_whatever_the_quota(site, m
     monkeypatch.setattr("storage.system.disk_space", disk_space)
     await pi.shows(LACKED)
     assert await upload(pi, "a", 1_000) == 201
+
+
+@pytest.mark.alarm(rings="files", silent="files")
+@routine
+async def test_the_announcement_of_a_folder_rings_only_if_its_last_renewals_find_no_room(site):
+    pi = await start(site, ttl="10m")
+    assert (await pi.ask("PUT", "/v1/folders/v/", {"origin": "o", "coming": ["a", "b"]})).status == 200
+    await site.skip(minutes=1)
+    assert await upload(pi, "v/a", 100_000 - pi.node.files.copies.blob_store.bytes) == 201
+    await site.skip(minutes=4)
+    await pi.shows()
+    await site.hears(LACKS)

@@ -27,6 +27,9 @@ _log = Logger("dayfly.files")
 _PAUSE_S_MIN = 1.0
 _PAUSE_S_MAX = 60.0
 
+# A failed renewal is tried again, more and more often. This close to the end, a failure counts as final.
+_LAST_TRIES_MS = 60_000
+
 _NOT_RENEWED = "cannot keep a folder marked as unfinished; send it again"
 
 
@@ -74,6 +77,8 @@ class Announcements:
                 return math.inf
         except FileError as error:
             _log.warning(_NOT_RENEWED, folder=file.manifest.message, reason=error.detail)
+            if self._lookups.ends_at(file.record) - self._uploads.wall_ms() <= _LAST_TRIES_MS:
+                error.note_failure()
         except StoreUnreadable as error:
             _log.warning(_NOT_RENEWED, folder=file.manifest.message, reason=str(error))
         return self._halfway(file, self._uploads.wall_ms())
