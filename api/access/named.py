@@ -1,6 +1,7 @@
 """Turn entries of the token table into grants."""
 
 from collections.abc import Callable
+from contextvars import ContextVar
 from functools import partial
 from typing import Final
 
@@ -10,6 +11,10 @@ from cluster.tokens.entry import Entry
 from cluster.tokens.service import Tokens
 
 GRANTS_KEPT: Final = 1024
+
+# The expired token behind the session of the current request, if any. Browsers send their cookie unasked, so
+# the token counts as refused only if the client cannot do without it.
+EXPIRED_LOGIN: Final = ContextVar[Entry | None]("expired_login", default=None)
 
 
 def not_ready() -> Problem:
@@ -50,6 +55,11 @@ class NamedTokens:
         if entry.is_expired(now_ms):
             return f"the token {entry.name!r} has expired"
         return self._grant(entry.key, (entry,), public)
+
+    def note_refused_login(self) -> None:
+        """Note that the client of the current request cannot go on without a login."""
+        if (entry := EXPIRED_LOGIN.get()) is not None:
+            self._on_use(entry, self._wall_ms())
 
     def _grant(self, key: bytes, entries: tuple[Entry, ...], base: Grant) -> Grant:
         kept = self._grants.get(key)

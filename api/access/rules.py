@@ -21,7 +21,7 @@ from api.access.credentials import Headers as Headers
 from api.access.credentials import secret_in
 from api.access.grant import ADMIN, ALL, EVERYTHING, Grant
 from api.access.grant_watcher import GrantWatcher
-from api.access.named import NamedTokens, not_ready
+from api.access.named import EXPIRED_LOGIN, NamedTokens, not_ready
 from api.access.origin import SAFE_METHODS, check_host_and_origin, check_posting_get, cors_headers
 from api.access.policy import PING_PATHS_PREFIX, Policies, Policy
 from api.access.proxies import BY_NAME, FORWARDED
@@ -172,6 +172,7 @@ class Access:
             return problem or _UNCHECKED
         if not self._is_open:
             CURRENT_HEADERS.set(headers)
+            EXPIRED_LOGIN.set(None)
         if policy.is_public and not is_websocket:
             if has_small_body(headers):
                 return _UNCHECKED

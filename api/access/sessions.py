@@ -16,7 +16,7 @@ from itsdangerous import BadSignature, Signer
 from api.access.browser import cookie_in, may_use_cookie
 from api.access.credentials import Headers
 from api.access.grant import EVERYTHING, READING, Grant
-from api.access.named import not_ready
+from api.access.named import EXPIRED_LOGIN, not_ready
 from api.access.rules import Access
 from api.errors import Problem, SiteProblem
 from cluster.tokens.service import Tokens
@@ -127,7 +127,11 @@ class Sessions:
         if session.subject in _FLAGS:
             return self._of_flag(session)
         key = bytes.fromhex(session.subject)
-        entry, grant = self.table.get(key), self.access.grant_of_key(key)
+        entry = self.table.get(key)
+        if entry is not None and self.table.is_ready and entry.is_expired(self.wall_ms()):
+            EXPIRED_LOGIN.set(entry)
+            return "revoked"
+        grant = self.access.grant_of_key(key)
         if entry is None or grant is None:
             return "revoked" if self.table.is_ready else not_ready()
         if isinstance(grant, Problem):

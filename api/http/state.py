@@ -317,6 +317,8 @@ class ServerState:
         if isinstance(problem, Crowded):
             self._note_crowding(problem)
         reply = Reply.refusing(problem, path, self.access.ntfy_paths)
+        if reply.status == 401 and self.access.named is not None:
+            self.access.named.note_refused_login()
         if reply.status == 401 and has_own_login(CURRENT_HEADERS.get()):
             reply.headers["www-authenticate"] = 'Bearer realm="dayfly"'
         return reply

@@ -84,6 +84,8 @@ def make_blueprint(sessions: Sessions, passwords: Passwords) -> Blueprint:
             raise found
         if not isinstance(found, Login):
             view = _view(sessions, _without_session(sessions))
+            if not view.read and sessions.access.named is not None:  # The page then asks for nothing else.
+                sessions.access.named.note_refused_login()
             return json_response(msgspec.structs.replace(view, ended=found or ""), _HEADERS)
         headers, now_s = _HEADERS, sessions.now_s()
         if now_s - found.session.renewed_s >= RENEW_AFTER_S:

@@ -99,9 +99,10 @@ class Machine:
         await self.start(**changed)
 
     async def ask(self, method, path, body=None, *, token=None, **headers):
-        """Send one request, as the administrator unless a token is given. A dict is sent as JSON."""
+        """Send one request, as the administrator unless it has a token or cookie. A dict is sent as JSON."""
         headers = {name.replace("_", "-"): value for name, value in headers.items()}
-        headers["authorization"] = f"Bearer {token or self.control.token}"
+        if token or "cookie" not in headers:
+            headers["authorization"] = f"Bearer {token or self.control.token}"
         if isinstance(body, dict):
             body, headers["content-type"] = json.dumps(body), "application/json"
 

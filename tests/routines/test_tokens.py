@@ -14,7 +14,7 @@ WARNING_ENDS, TROUBLE_ENDS = "no longer warns of the token 'router'", "no longer
 
 async def add(machine, name="router", **more):
     asked = {"name": name, "read": ["*"], "expires_in": "35d"} | more
-    return (await machine.ask("POST", "/v1/admin/tokens", asked)).json()["token"]
+    return (await machine.ask("POST", "/v1/admin/tokens", asked)).json().get("token")
 
 
 async def use(machine, token):
@@ -117,6 +117,44 @@ async def test_a_successor_ends_the_trouble_unless_the_old_token_is_refused_over
     await site.skip(hours=1)
     await pi.shows()
     await site.hears(TROUBLE_ENDS)
+
+
+async def outdated_cookie(site, machine, token):
+    """Log in, and let the token expire before the session does."""
+    await site.skip(days=20)
+    login = await machine.ask("POST", "/v1/session", {"secret": token, "remember": True})
+    await site.skip(days=16)
+    return login.headers["set-cookie"].partition(";")[0]
+
+
+@pytest.mark.alarm(rings="token")
+@routine
+async def test_a_page_that_is_left_with_only_the_login_form_rings(site):
+    pi = await site.start("pi", read_token="another secret that nobody uses")
+    cookie = await outdated_cookie(site, pi, await add(pi))
+    assert (await pi.ask("GET", "/v1/session", cookie=cookie)).json()["read"] == []
+    await pi.shows(EXPIRED, fails=REFUSING)
+    await site.hears(EXPIRED)
+
+
+@pytest.mark.alarm(rings="token", silent="token")
+@pytest.mark.parametrize("is_private", [False, True])
+@routine
+async def test_the_cookie_of_an_expired_token_rings_only_if_its_request_is_refused(site, is_private):
+    pi = await site.start("pi", read_token="another secret that nobody uses" if is_private else None)
+    old, new = await add(pi), await add(pi, "router-02", expires_in="365d")
+    await add(pi, "everybody", anonymous=True, read=["news/"], expires_in=None)
+    cookie = await outdated_cookie(site, pi, old)
+    assert (await pi.ask("GET", "/v1/session", cookie=cookie)).json()["ended"] == "revoked"
+    assert (await pi.ask("GET", "/v1/records?prefix=news/", cookie=cookie)).status == 200
+    assert (await pi.ask("GET", "/v1/records", cookie=cookie, token=new)).status == 200
+    assert (await pi.ask("POST", "/v1/session", {"secret": "mistyped"}, cookie=cookie)).status == 401
+    await pi.shows()
+
+    asked = ("GET", "/v1/records?prefix=plans/") if is_private else ("POST", "/v1/records", {"raw": "a"})
+    assert (await pi.ask(*asked, cookie=cookie)).status == 401
+    await pi.shows(EXPIRED, fails=REFUSING)
+    await site.hears(EXPIRED)
 
 
 @pytest.mark.alarm(rings="token warning-token")
