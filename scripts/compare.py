@@ -156,6 +156,8 @@ class Work(NamedTuple):
 
 
 _OF_WRITERS = ("post_us", "cpu_us", "written_kb")
+_TO_16 = partial(pipelines, subscribers=16, multi=False)
+_IN_MULTI = partial(pipelines, subscribers=1, multi=True)
 
 WORK = {
     "latency": Work(latency, 3, 15),
@@ -168,8 +170,10 @@ WORK = {
     "labels-none": Work(partial(labels, fields=lambda n: {}), 2, 10),
     "labels-same": Work(partial(labels, fields=lambda n: {"ttl": "1h"}), 2, 10),
     "labels-differ": Work(partial(labels, fields=lambda n: {"title": f"number {n}"}), 2, 10),
-    "redis-16": Work(partial(pipelines, subscribers=16, multi=False), 2, 5, closed=True, redis=True),
-    "redis-multi": Work(partial(pipelines, subscribers=1, multi=True), 2, 5, closed=True, redis=True),
+    "redis-16": Work(_TO_16, 2, 5, redis=True),
+    "redis-16-closed": Work(_TO_16, 2, 5, closed=True, redis=True),
+    "redis-multi": Work(_IN_MULTI, 2, 5, redis=True),
+    "redis-multi-closed": Work(_IN_MULTI, 2, 5, closed=True, redis=True),
     "redis-crowd": Work(partial(crowd, multi=False), 1, 2, ("slowest_ms",), redis=True),
     "redis-crowd-multi": Work(partial(crowd, multi=True), 1, 2, ("slowest_ms",), redis=True),
 }
