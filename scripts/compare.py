@@ -121,7 +121,7 @@ def writers(made: Cluster, step: Step, *, count: int) -> Figures:
         }
 
 
-def labels(made: Cluster, step: Step, *, fields: Callable[[int], dict[str, str]]) -> Figures:
+def labels(made: Cluster, step: Step, *, fields: Callable[[int], dict[str, Any]]) -> Figures:
     """Post a batch whose lines have further `fields`. Return a record's CPU time on the node and its peer."""
     (node, peer), name = made.nodes, secrets.token_hex(5)
     ids = [f"{name}-{number}" for number in range(BATCH_RECORDS)]
@@ -169,7 +169,7 @@ WORK = {
     "writers-12": Work(partial(writers, count=12), 1, 10, _OF_WRITERS, durable=True),
     "labels-none": Work(partial(labels, fields=lambda n: {}), 2, 10),
     "labels-same": Work(partial(labels, fields=lambda n: {"ttl": "1h"}), 2, 10),
-    "labels-differ": Work(partial(labels, fields=lambda n: {"title": f"number {n}"}), 2, 10),
+    "labels-differ": Work(partial(labels, fields=lambda n: {"attributes": {"title": f"no. {n}"}}), 2, 10),
     "redis-16": Work(_TO_16, 2, 5, redis=True),
     "redis-16-closed": Work(_TO_16, 2, 5, closed=True, redis=True),
     "redis-multi": Work(_IN_MULTI, 2, 5, redis=True),

@@ -117,6 +117,8 @@ class ExtendedRecord(Record, frozen=True, gc=False):
 
     @property
     def size_bytes(self) -> int:
+        if self.id.isascii() and self.raw.isascii() and self.signature.isascii() and self.label.isascii():
+            return len(self.id) + len(self.raw) + len(self.signature) + len(self.label)
         return super().size_bytes + len(self.label.encode())
 
 
