@@ -292,7 +292,7 @@ class Engine:
         if self.hyparview.partial:
             self.roster.clear()
         else:
-            self._candidates.forget(self.roster.update(now.s))
+            self._candidates.forget({*self.roster.update(now.s), *self.topology.left_for_good})
             self._link_state.recall(self.roster.present)
         self._follow_liveness(now)
         self._candidates.graph_changed(self.roster.present, self.roster.departed, now)
@@ -549,7 +549,9 @@ class Engine:
     def _membership_message(self, peer: bytes, message: Message, now: Now) -> list[Effect]:
         match message:
             case m.Peers():
-                self._candidates.add_members(message.members, now)
+                # The sender may not have heard a goodbye yet. That node's address would be missed for a day.
+                gone = self.topology.left_for_good
+                self._candidates.add_members([n for n in message.members if n.node_id not in gone], now)
                 effects = list[Effect]()
             case m.MemberStates():
                 effects = self._suspicions.received(peer, message, now, floods=self.liveness.uses_facts)

@@ -123,8 +123,11 @@ class LinkState:
         self._outdated = self._relays and self._profile is not None
 
     def recall(self, present: Collection[bytes]) -> None:
-        """Undo `forget` for nodes that are back, or their next loss would go unreported."""
-        for node in [i for i in self._forgotten if i in present]:
+        """Undo `forget` for nodes that are back, or their next loss would go unreported.
+
+        A node that has said goodbye is never back, although a late entry may still name it.
+        """
+        for node in [i for i in self._forgotten if i in present and i not in self._stopped]:
             self._forgotten.remove(node)
             self._outdated |= self._relays
 

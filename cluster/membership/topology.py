@@ -63,6 +63,15 @@ class Topology:
         """The authors of the entries that are in use, this node included."""
         return [i for i in (self.node_id, *self.reached) if i in self.entries]
 
+    @property
+    def left_for_good(self) -> set[bytes]:
+        """The nodes that an entry names as both stopped and forgotten. Their ids never return."""
+        nodes = set[bytes]()
+        for entry in self.entries.values():
+            if entry.forgotten:
+                nodes |= {*split_node_ids(entry.forgotten)} & {*split_node_ids(entry.stopped)}
+        return nodes
+
     def neighbours(self, node: bytes) -> frozenset[bytes]:
         return self._neighbours.get(node, frozenset())
 

@@ -351,7 +351,8 @@ class Links(msgspec.Struct, frozen=True, array_like=True):
         number: a higher one replaces a lower one.
         leaves: those of `peers` that send no `Links`.
         stopped: the latest peers that said goodbye.
-        forgotten: the latest departed nodes that a user told the author to forget.
+        forgotten: the latest departed nodes that a user told the author to forget, or that had
+            `FORGET_ON_STOP_FEATURE`.
         relays: False in a cluster above `--mesh-max`.
     """
 

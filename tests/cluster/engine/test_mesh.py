@@ -5,9 +5,11 @@ losses.
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
-from cluster.protocol.engine_io import Now, OutboxFull, Tick
-from cluster.protocol.messages import Push, Want, WireRecord
+from cluster.protocol.engine_io import MessageReceived, Now, OutboxFull, Tick
+from cluster.protocol.messages import FORGET_ON_STOP_FEATURE, Member, Peers, Push, Want, WireRecord
+from cluster.service import LEAVING
 from storage import StoreLimits
 from tests.cluster.engine.meshes import is_push, make
 from tests.fakes.mesh import HOUR_MS, Mesh, MeshNode
@@ -41,6 +43,58 @@ def test_two_nodes_that_dial_each_other_keep_one_link() -> None:
 
     assert a.links[b.node_id].peer_end is b.links[a.node_id]
     assert a.engine.membership.peers[b.node_id].dialled != b.engine.membership.peers[a.node_id].dialled
+
+
+def set_forget_on_stop(node: MeshNode) -> None:
+    hello = node.hello
+    node.hello = lambda: replace(hello(), features=[*hello().features, FORGET_ON_STOP_FEATURE])
+
+
+@pytest.mark.parametrize("late_s", [0.002, 5])
+@pytest.mark.parametrize("told", ["its peer", "another node"])
+def test_a_late_introduction_does_not_bring_back_a_node_with_forget_on_stop(told, late_s) -> None:
+    mesh = Mesh(multicast=False)
+    home = mesh.add(1)
+    other, script = (mesh.add(number, join=(home.address,)) for number in (2, 3))
+    mesh.cut.add(frozenset((other.node_id, script.node_id)))
+    set_forget_on_stop(script)
+    mesh.run(5)
+    script.crash(power=True)
+    mesh.disconnect(script, home.node_id, LEAVING)
+    mesh.run(late_s)
+
+    receiver, sender = (home, other) if told == "its peer" else (other, home)
+    receiver.feed(MessageReceived(sender.node_id, Peers([Member(script.node_id, script.address)])))
+    mesh.run(5)
+
+    for node in (home, other):
+        assert (node.engine.hyparview.lost, node.engine.roster.departed) == ([], {})
+
+
+def test_a_late_entry_does_not_bring_back_a_node_with_forget_on_stop() -> None:
+    """Two scripts stop together, so the second never repeats the goodbye of the first."""
+    mesh = Mesh(multicast=False)
+    home = mesh.add(1)
+    second = mesh.add(2, join=(home.address,))
+    set_forget_on_stop(second)
+    mesh.run(1)
+    mesh.lose = lambda sender, peer, frame: (sender, peer) == (second, home.node_id)
+    first = mesh.add(3, join=(home.address,))
+    set_forget_on_stop(first)
+    mesh.run(1)
+    late = second.engine.topology.entries[second.node_id]
+
+    first.crash(power=True)
+    mesh.disconnect(first, home.node_id, LEAVING)
+    mesh.run(0.1)
+    home.feed(MessageReceived(second.node_id, late))
+    assert first.node_id in home.engine.roster.present
+    mesh.run(0.1)
+    second.crash(power=True)
+    mesh.disconnect(second, home.node_id, LEAVING)
+    mesh.run(5)
+
+    assert (home.engine.hyparview.lost, home.engine.roster.departed) == ([], {})
 
 
 def test_a_node_that_joins_itself_dials_itself_once() -> None:
