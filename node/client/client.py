@@ -122,7 +122,7 @@ class Client(BaseClient):
         """Post a record. If a node does not answer, try the next one.
 
         Args:
-            raw: the text of the record. Bytes are decoded like a posted body; signed ones must be UTF-8.
+            raw: the text of the record. Bytes are decoded like a posted body; with `signature`, as UTF-8.
             id: the id of the record; None to create a new id.
             signature: the signature of the record; None to use `signing_key_file`, or to let the node sign.
             attributes: for example `{"title": "Door", "priority": "high"}`.
@@ -492,7 +492,10 @@ class Client(BaseClient):
         return self._checks.status()
 
     def retract_series(self, name: str) -> None:
-        """Retract all values of `name`, cancel its plan and end its check. Errors are those of `retract`."""
+        """Retract all values of `name`, cancel its plan and end its check. Errors are those of `retract`.
+
+        With `signing_key_file`, the values are retracted one by one, which also needs the right to read them.
+        """
         if self._default_key_file is not None:
             # A signature covers one id. The oldest goes first, so that it never becomes the current value.
             for value in reversed([*self.history(name)]):

@@ -33,7 +33,7 @@ def is_small_utf8(body: object) -> bool:
 def decoded_text(raw: bytes, *, exact: bool) -> str:
     require_text(raw)
     try:
-        return decode(raw, exact=exact)
+        return decode(bytes(raw), exact=exact)
     except NotText as error:  # callers catch the error of `bytes.decode`
         raise UnicodeDecodeError("utf-8", raw, 0, len(raw), f"the text {error}") from None
 

@@ -42,7 +42,7 @@ def client(url, keys):
 
 
 @pytest.mark.parametrize("options", [{}, OPTIONS])
-@pytest.mark.parametrize("raw", ["öpen", "öpen".encode(), "öpen".encode("utf-16")])
+@pytest.mark.parametrize("raw", ["öpen", "öpen".encode(), memoryview("öpen".encode("utf-16"))])
 def test_a_post_and_its_retraction(client, raw, options):
     id = client.post(raw, **options).id
     assert id.startswith("alerts/")
