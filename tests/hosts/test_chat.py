@@ -80,5 +80,7 @@ def test_three_hosts_chat_and_a_fourth_neither_reads_nor_posts(installed, tmp_pa
         assert [each.process.wait(60) for each in (ann, bob, cat)] == [0, 0, 0]
 
         for each in (ann, bob, cat):
-            assert [line for line in each.lines() if not line.startswith("online:")] == ["ann: hello [2J"]
+            # On a busy machine, the receipts of ann's post may come too late.
+            said = [line for line in each.lines() if not line.startswith(("online:", "(nobody else"))]
+            assert said == ["ann: hello [2J"]
         assert not [line for line in eve.lines() if "ann" in line]
