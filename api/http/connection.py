@@ -358,6 +358,9 @@ class ClientConnection:
         if self._http.finished:
             return
         self._http.finished = True
+        if self._slot.is_leaving and self._http.is_read_whole and not self._transport.socket.is_readable():
+            self._reading.cancel()  # There is nothing to drain, and some programs never close their end.
+            return
         drain_s = 0.0 if self._client_ended else self._limits.linger_timeout_s
         self._reading.deadline = trio.current_time() + drain_s
         async with self._sending:
@@ -365,12 +368,6 @@ class ClientConnection:
                 await self._transport.send_eof()
             except (trio.BrokenResourceError, trio.ClosedResourceError):
                 self._reading.cancel()
-        if self._slot.is_leaving and self._http.is_read_whole:  # Some programs never close their end.
-            self._slot.keep(self._end_drain, trio.current_time())
-
-    def _end_drain(self) -> bool:
-        self._reading.cancel()
-        return True
 
     async def _write(self, data: bytes) -> None:
         """Reset the connection if the write fails."""

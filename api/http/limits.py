@@ -51,8 +51,9 @@ class HttpLimits:
 
     downloads_per_address_max: int = 192  # `share_of` them
 
-    # TLS needs two round trips, which take a second over a satellite.
-    handshake_timeout_s: float = 5.0
+    # TLS needs two round trips, which take a second over a satellite. A Java program that has just started
+    # needs seconds for the handshakes of a large pool.
+    handshake_timeout_s: float = 10.0
 
     # For the whole head, which usually fits into one or two packets. Also the longest wait for a slot.
     head_timeout_s: float = 10.0

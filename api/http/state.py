@@ -166,7 +166,13 @@ class ServerState:
             return None
         if self.has_its_share(address):
             return address
-        return TOTAL if self._slots_taken >= self.limits.requests_max else None
+        if self._slots_taken < self.limits.requests_max:
+            return None
+        # A pool waits in its own queue, so that a single post from elsewhere does not wait behind it.
+        return address if self._has_many(address) else TOTAL
+
+    def _has_many(self, address: str | None) -> bool:
+        return address is not None and self.connections_by_address.count(address) > FEW_CONNECTIONS_MAX
 
     def is_crowded(self, address: str | None, *, was_kept: bool) -> bool:
         """Return whether an answer should end its connection, with `Connection: close`.
@@ -181,16 +187,13 @@ class ServerState:
         is_at = _is_near_or_at if self.waiting_count else _is_near
         if self.has_its_share(address, is_at):
             return True
-        if not is_at(self._slots_taken, self._slots_max):
-            return False
-        return not (
-            was_kept and address and self.connections_by_address.count(address) <= FEW_CONNECTIONS_MAX
-        )
+        may_stay = was_kept and address is not None
+        return is_at(self._slots_taken, self._slots_max) and (not may_stay or self._has_many(address))
 
     def make_room(self, address: str | None, *, is_patient: bool = False) -> str | None:
         """At a limit, close the connection that has been idle longest. Then return what `full` does.
 
-        With `is_patient`, close only one whose client does not need it.
+        With `is_patient`, close only one whose client repeats requests.
         """
         if address and self.has_its_share(address):
             own = counted_address(address)
@@ -220,7 +223,7 @@ class ServerState:
         """Close a kept connection for a new one. `is_counted` tells which count against the limit."""
         unused_s = -math.inf if is_patient else trio.current_time() - IN_USE_S
         for slot, end in self.kept.items():
-            is_spare = slot.repeats_requests or slot.is_leaving or slot.kept_s <= unused_s
+            is_spare = slot.repeats_requests or slot.kept_s <= unused_s
             if is_spare and is_counted(slot) and end():
                 slot.close()
                 return

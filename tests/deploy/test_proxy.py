@@ -322,10 +322,10 @@ def test_feeds_are_limited_for_each_client(kind, tmp_path) -> None:
 
 
 def test_uploads_are_limited_for_each_client(site) -> None:
-    """Six uploads that stall take all places of one address."""
+    """Nine uploads that stall take all places of one address."""
     with ExitStack() as stack:
         piece = noise(MIB)
-        stalled = [stack.enter_context(site.connect(20)) for _ in range(6)]
+        stalled = [stack.enter_context(site.connect(20)) for _ in range(9)]
         for n, each in enumerate(stalled):
             each.request("PUT", f"/v1/files/slow{n}", piece, {"content-length": str(2 * MIB)})
         other = stack.enter_context(site.connect(21))

@@ -1,12 +1,15 @@
 """Real nodes share the work on videos, and go on when one of them fails."""
 
+import re
 import signal
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from api.http.limits import HttpLimits
 from tests.clips import clip, needs_ffmpeg
-from tests.files import folders, put, wait_state
+from tests.files import MIB, begin_request, folders, put, status_of, wait_state
 from tests.processes import cluster, wait_until
 from tests.videos import Gate, job_events, sleeper, wait_video
 
@@ -43,6 +46,21 @@ def test_another_node_finishes_and_no_encoder_is_left(tmp_path: Path, fault: int
         first.kill()
         wait_video(first.start().wait_ready(), "film.mp4")
         wait_until(lambda: not any("work" in f.name for f in folders(data)), "the work folder is deleted")
+
+
+def test_a_player_does_not_wait_for_a_download_while_another_node_is_offered(tmp_path: Path) -> None:
+    with cluster() as made:
+        made.constants["dayfly.running.listeners.HttpLimits"] = partial(HttpLimits, upload_wait_s=3600.0)
+        node = made.add("--downloads-max", "1", *Gate(tmp_path).options).wait_ready()
+        put(node, "film.mp4", clip("plain.mp4"))
+        put(node, "large", bytes(20 * MIB))
+        manifest = node.ask("GET", wait_video(node, "film.mp4")["dash"]).body.decode()
+        segment = "/v1/videos/film.mp4/" + re.findall(r"v0\.mp4\?result=\w+", manifest)[0]
+        made.add(*Gate(tmp_path / "other").options)
+        made.wait_linked()
+        with begin_request(node, "GET /v1/files/large") as paused:
+            assert status_of(paused) == 200
+            assert node.ask("GET", segment).status == 429
 
 
 def test_a_film_is_still_ready_after_a_restart_and_also_through_a_node_without_files(tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ import trio
 
 from api.http.limits import HttpLimits
 from api.http.state import ServerState
+from api.http.waiting import TOTAL
 from api.statistics import ServerStatistics
 from tests.api import rawhttp
 from tests.api.live import live
@@ -30,6 +31,12 @@ def test_an_address_takes_spare_slots_on_both_ports_together_and_leaves_half():
     assert sum(http.add_connection("192.0.2.1") for _ in range(32)) == 16
     assert sum(redis.add_connection("192.0.2.1") for _ in range(32)) == 8
     assert sum(http.add_connection("192.0.2.2") for _ in range(32)) == 8
+
+
+def test_at_the_total_a_pool_waits_in_another_queue_than_a_single_post():
+    state = ServerState(HttpLimits(requests_max=32))
+    assert sum(state.add_connection("192.0.2.1") for _ in range(64)) == 32
+    assert (state.full("192.0.2.1"), state.full("192.0.2.2")) == ("192.0.2.1", TOTAL)
 
 
 def test_the_slots_of_subscribers_are_not_spare():
