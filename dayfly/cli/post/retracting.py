@@ -211,8 +211,11 @@ def _retract_folder(
 
 def _warn_if_full(client: Client) -> None:
     """Warn that retracting makes no room under `--records-max`. A secret must stay retractable even so."""
-    with client.ask("GET", "/v1/node") as response:
-        node = response.decode(dict[str, Any])
+    try:
+        with client.ask("GET", "/v1/node") as response:
+            node = response.decode(dict[str, Any])
+    except NodeRefused:  # A proxy may allow only the routes of records.
+        return
     if "records" in node:
         is_full = node["records"] + node.get("withdrawals", 0) >= node["limits"]["records_max"]
     else:  # A limited token does not learn which limit is reached.
