@@ -8,6 +8,7 @@ resumable upload has a note with the number of its synced bytes, and a restart k
 """
 
 import os
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
@@ -23,6 +24,9 @@ _NOTE_NAME = "note"
 # A smaller piece is hashed faster than it is handed to another thread.
 _BACKGROUND_BYTES_MIN = 256 * 1024
 
+# A periodic sync saves the note only if that is older than this, because the note costs two more syncs.
+_NOTE_EVERY_S = 2.0
+
 _HASHERS = ThreadPoolExecutor(os.cpu_count(), "hash")
 _SYNCERS = ThreadPoolExecutor(thread_name_prefix="sync")
 
@@ -37,6 +41,7 @@ class Spool:
         self._synced = 0  # in bytes
         self._note: Callable[[int], bytes] | None = None
         self._noted: int | None = None  # the `_synced` in the saved note; None while that note is outdated
+        self._note_due_s = 0.0
 
     @property
     def _hasher(self) -> FileHasher:
@@ -49,7 +54,7 @@ class Spool:
         write_at(self.folder / BYTES_NAME, 0, b"")
 
     def save_note(self, note: Callable[[int], bytes]) -> None:
-        """Save what is needed to resume the upload after a restart, now and with each later sync.
+        """Save what is needed to resume the upload after a restart, now and with later syncs.
 
         `note` takes the number of synced bytes, and is called in any thread.
         """
@@ -80,7 +85,8 @@ class Spool:
         write_at(self.folder / BYTES_NAME, self.size, data)
         if self.size % FLUSH_BYTES + len(data) >= FLUSH_BYTES:
             self._end_sync()
-            self._syncing = _SYNCERS.submit(self._sync, self.size + len(data))
+            is_due = time.monotonic() >= self._note_due_s
+            self._syncing = _SYNCERS.submit(self._sync, self.size + len(data), with_note=is_due)
         if self._hasher.size == self.size:
             if len(data) < _BACKGROUND_BYTES_MIN:
                 self._hasher.update(data)
@@ -93,17 +99,18 @@ class Spool:
         if self._note is not None:
             self._end_sync()
             if self._noted != self.size:
-                self._syncing = _SYNCERS.submit(self._sync, self.size)
+                self._syncing = _SYNCERS.submit(self._sync, self.size, with_note=True)
                 self._end_sync()
 
-    def _sync(self, size: int) -> None:
+    def _sync(self, size: int, *, with_note: bool) -> None:
         """Sync the first `size` bytes, which are written already, and only then say so in the note."""
         if size > self._synced:
             save(self.folder / BYTES_NAME)
             self._synced = size
-        if self._note is not None:
+        if with_note and self._note is not None:
             replace_file(self.folder / _NOTE_NAME, self._note(size))
             self._noted = size
+            self._note_due_s = time.monotonic() + _NOTE_EVERY_S
 
     def _end_sync(self) -> None:
         """Wait for the latest sync. If it has failed, drop the doubtful bytes, and raise its OSError.
