@@ -89,7 +89,7 @@ def check_posting_get(
         return None
     return Problem(
         "bad-origin",
-        "a web page of another site may have sent this request; use POST, or a program that is no browser",
+        "a web page of another site may have sent this request; use POST, or a program that is not a browser",
     )
 
 

@@ -89,14 +89,14 @@ def with_misplaced(
         if text.strip() == fields.get(name, "").strip():
             continue
         if name in ("raw", "attributes"):
-            ignore(sent, Problem("bad-request", f"`{name}` belongs into a JSON body, not into the URL"))
+            ignore(sent, Problem("bad-request", f"`{name}` belongs in a JSON body, not in the URL"))
         elif name in fields:
             ignore(
                 sent, Problem("bad-request", f"`{name}` is there twice, with different values; remove one")
             )
         elif "signature" in fields and name != "id" and not (name == "ttl" and _in_query(name)):
             place = f"the header Dayfly-{name.title()}"
-            ignore(sent, Problem("bad-request", f"`{name}` of a signed record belongs into {place}"))
+            ignore(sent, Problem("bad-request", f"`{name}` of a signed record belongs in {place}"))
         else:
             use(sent, name, text)
     for name, text in form.items():

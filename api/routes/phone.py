@@ -59,7 +59,9 @@ def make_blueprint(node: Core, paths: TopicPaths) -> Blueprint:
         grant = current_grant()
         topic = request.args.get("topic", _first_topic(grant, paths))
         if not is_name(topic):
-            raise Problem("bad-request", f"{topic[:70]!r} is no topic; use 1 to 64 of A-Z, a-z, 0-9, - and _")
+            raise Problem(
+                "bad-request", f"{topic[:70]!r} is not a topic; use 1 to 64 of A-Z, a-z, 0-9, - and _"
+            )
         if topic in paths.reserved:
             raise Problem("bad-request", reserved_name(topic).detail)  # not in the format of ntfy
         location = ClientLocation.of(request.scope, config.public_url)

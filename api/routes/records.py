@@ -169,7 +169,7 @@ def make_blueprint(node: Core) -> Blueprint:
 
 
 def _beside_json(name: str) -> Problem:
-    detail = f"with JSON, fields such as `{name[:40]}` belong into the JSON, not into the URL or the headers"
+    detail = f"with JSON, fields such as `{name[:40]}` belong in the JSON, not in the URL or the headers"
     return Problem("bad-request", detail)
 
 

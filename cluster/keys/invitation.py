@@ -55,7 +55,7 @@ def parse_invitation(pasted: str) -> Invitation:
     where, slash, secret = _NOISE.sub("", re.split(r"\n\s*\n", rest.strip())[0]).rstrip(".,;").rpartition("/")
     if not slash:
         raise ValueError(
-            "this is no invitation, which looks like HOST:PORT/SECRET; "
+            "this is not an invitation (HOST:PORT/SECRET); "
             "get one on a machine of the cluster with: dayfly invite"
         )
     if len(secret) != TEXT_CHARACTERS:

@@ -58,10 +58,10 @@ QUOTAS: Final = {
     "report": Quota(CHECKS_MAX, REPORT_BYTES_MAX),
     "rung": Quota(CHECKS_MAX, 1280 * _KIB),
     "pause": Quota(PAUSES_MAX, PAUSE_BYTES_MAX, "pauses", "resume some, or pause a prefix"),
-    "held": Quota(1_700, 256 * _KIB, "paused failures", "resume or mend the checks that have failed"),
-    "told": Quota(4_064, _MIB, "open alerts", "mend or retract the checks that are late or failed"),
+    "held": Quota(1_700, 256 * _KIB, "paused failures", "resume or fix the checks that have failed"),
+    "told": Quota(4_064, _MIB, "open alerts", "fix or retract the checks that are late or failed"),
     "output": Quota(
-        OUTPUTS_MAX, OUTPUT_QUOTA_BYTES, "kept outputs", "state some checks without --keep-output"
+        OUTPUTS_MAX, OUTPUT_QUOTA_BYTES, "kept outputs", "define some checks without --keep-output"
     ),
 }
 

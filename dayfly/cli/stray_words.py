@@ -54,7 +54,7 @@ def _warn_of_long_dashes(command: click.Command, args: Sequence[str]) -> None:
     for word in takewhile(lambda word: word != "--", args):
         typed = word.partition("=")[0]
         if typed.startswith(("\N{EN DASH}", "\N{EM DASH}")) and f"--{typed[1:]}" in flags:
-            warn(f"{typed!r} has a long dash, so it is no option; write --{typed[1:]}")
+            warn(f"{typed!r} has a long dash, so it is not an option; write --{typed[1:]}")
 
 
 def _warn_of_split_values(command: click.Command, args: Sequence[str]) -> None:

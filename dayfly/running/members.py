@@ -291,7 +291,7 @@ class Members:
         ]
         for text, address in zip(given or hosts, found, strict=True):
             if not (is_invitation_address(address) and _has_one_port(address)):
-                raise InviteError(f"{text[:80]!r} is no address; write --address HOST or HOST:PORT")
+                raise InviteError(f"{text[:80]!r} is not an address; write --address HOST or HOST:PORT")
         return tuple(dict.fromkeys(found))[:ADDRESSES_MAX]
 
     def _lines(self, addresses: tuple[str, ...], count: int, life_s: float, *, rekey: bool) -> list[str]:

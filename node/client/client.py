@@ -432,7 +432,7 @@ class Client(BaseClient):
         attributes: Mapping[str, str] | None = None,
         ttl: str | int | None = None,
     ) -> Definition:
-        """State the check `name` as `expect` does, but report nothing.
+        """Define the check `name` as `expect` does, but report nothing.
 
         A new check is watched from now. An existing one keeps its runs, and a changed period counts from
         its last report. A changed calendar counts from now.

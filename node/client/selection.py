@@ -112,5 +112,5 @@ def _strings(argument: str, given: object) -> tuple[str, ...]:
     if isinstance(given, Iterable):
         return tuple(dict.fromkeys(checked_strings(argument, given)))
     if isinstance(given, Enum) and str(given) == Enum.__str__(given):
-        raise TypeError(f"{argument} must be a text, but {given} is no str; pass its value")
+        raise TypeError(f"{argument} must be a text, but {given} is not a str; pass its value")
     return (str(given),)

@@ -145,11 +145,11 @@ def _placed(sent: dict[str, msgspec.Raw], names: Collection[str]) -> bytes:
         fields[name] = value
     # To ignore it would promise more copies than there are.
     if bytes(fields.pop("wait", b"null")) not in (b"null", b"false"):
-        raise MisplacedField("`wait` is no field of a record; it belongs into the URL of an HTTP post")
+        raise MisplacedField("`wait` is not a field of a record; it belongs in the URL of an HTTP post")
     beside = {name: _attribute(name, fields.pop(name)) for name in list(fields) if name not in names}
     if beside := {name: text for name, text in beside.items() if text}:
         if bytes(fields.get("signature", b"null")) != b"null":
-            raise MisplacedField(f"`{min(beside)}` of a signed record belongs into `attributes`")
+            raise MisplacedField(f"`{min(beside)}` of a signed record belongs in `attributes`")
         fields["attributes"] = _merged(fields.get("attributes", msgspec.Raw(b"null")), beside)
     return msgspec.json.encode(fields)
 

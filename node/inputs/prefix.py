@@ -22,11 +22,11 @@ def prefix_warning(prefix: str, option: str, *, repeatable: bool = False, makes_
             return f"{prefix!r} is one prefix; for several, write {' '.join(fixes)}"
         return f"{prefix!r} is one prefix, not a list; write {fixes[0]}"
     if (start := start_of_pattern(prefix)) is not None:
-        return f"the prefix {prefix!r} is no pattern; write {shell_line([option, start])}"
+        return f"the prefix {prefix!r} cannot have wildcards; write {shell_line([option, start])}"
     if re.fullmatch(r"/[\w-]+/?", prefix):  # This is how a topic stands in a URL.
         return f"a topic's ids begin without a slash; write {shell_line([option, prefix.strip('/') + '/'])}"
     if makes_ids and "/" not in prefix and prefix[-1:].isalnum():
-        return f"without a slash, {prefix!r} is no topic; write {shell_line([option, prefix + '/'])}"
+        return f"without a slash, {prefix!r} is not a topic; write {shell_line([option, prefix + '/'])}"
     return ""
 
 

@@ -20,5 +20,5 @@ def required_level(text: str) -> int:
     """Like `priority_level`, but raises ValueError."""
     level = priority_level(text)
     if level is None:
-        raise ValueError(f"{text[:40]!r} is no priority; use {', '.join(PRIORITIES)}, urgent, or 1 to 5")
+        raise ValueError(f"{text[:40]!r} is not a priority; use {', '.join(PRIORITIES)}, urgent, or 1 to 5")
     return level

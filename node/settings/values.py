@@ -205,7 +205,7 @@ def public_url(text: str) -> str:
     if host.startswith("["):
         host = f"[{IPv6Address(host[1:-1])}]"
     if host in ("0.0.0.0", "[::]"):  # noqa: S104 - binds nothing
-        raise ValueError(f"{text!r} is no address that a client can connect to; {example}")
+        raise ValueError(f"{text!r} is not an address that a client can connect to; {example}")
     return web_origin(f"{scheme}://{host}" + (f":{int(port)}" if port else ""))
 
 

@@ -70,7 +70,7 @@ def test_the_codes_on_dark_and_light_terminals(node):
     assert "Token" not in shown
 
 
-@pytest.mark.parametrize(("topic", "cause"), [("a b", "'a b' is no topic"), ("docs", "cannot be a topic")])
+@pytest.mark.parametrize(("topic", "cause"), [("a b", "'a b' is not a topic"), ("docs", "cannot be a topic")])
 def test_a_topic_that_the_app_cannot_use_is_refused(node, topic, cause):
     done = dayfly("phone", topic, "--node", node.url)
     assert (done.code, done.out) == (1, "")

@@ -443,7 +443,9 @@ def _mode_and_time() -> tuple[int | None, int | None]:
         ignore("mode", Problem("bad-request", f"mode={mode[:40]!r} is not valid; write it in octal, as 600"))
         mode = None
     if mtime is not None and not (re.fullmatch("-?[0-9]{1,13}", mtime) and abs(int(mtime)) <= MTIME_MS_MAX):
-        ignore("mtime_ms", Problem("bad-request", f"mtime_ms={mtime[:40]!r} is no time in Unix milliseconds"))
+        ignore(
+            "mtime_ms", Problem("bad-request", f"mtime_ms={mtime[:40]!r} is not a time in Unix milliseconds")
+        )
         mtime = None
     return None if mode is None else int(mode, 8) & MODE_BITS, None if mtime is None else int(mtime)
 

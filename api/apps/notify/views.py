@@ -100,7 +100,7 @@ def _of_rule(view: RuleView, others: Mapping[str, bool] = {}) -> Iterator[Warnin
     test = f"try it with: dayfly notify test {view.name}"
     if view.recipient_error:
         found = f"a recipient of the destination {view.name} gets no alerts ({view.recipient_error})"
-        yield WarningView(found, f"mend it or take it out of the URL, and {test}")
+        yield WarningView(found, f"fix it or take it out of the URL, and {test}")
     if is_starting(view):
         fix = f"wait; a node that has started or woken waits up to {WAKING_S:g} s for machines that are away"
         yield WarningView(f"no node serves the destination {view.name} yet", fix)

@@ -168,7 +168,7 @@ def _add_posting(routes: Blueprint, publishing: Publishing, receiver: Receiver) 
     async def post_message(topic: str) -> Response:
         """Post a message to a topic of ntfy.
 
-        Headers such as `Title`, `Priority` and `Tags` describe it. A body that is no text, or that has a
+        Headers such as `Title`, `Priority` and `Tags` describe it. A body that is not text, or that has a
         `Filename`, becomes its attachment."""
         return await post(topic)
 

@@ -101,7 +101,7 @@ def _render(field: str, template: str, data: object, bytes_max: int) -> str:
         marks = _ACTION.fullmatch(inside)
         if not (closed and marks) or (steps := _steps(marks[2].strip())) is None:
             number = 40044 if _DISALLOWED.match(inside) else 40043
-            raise _invalid(number, f"the {field} has {shown!r}, which is no field path; {_WORKS}")
+            raise _invalid(number, f"the {field} has {shown!r}, which is not a field path; {_WORKS}")
         if marks[1]:
             parts[-1] = parts[-1].rstrip()
         try:

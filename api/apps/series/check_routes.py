@@ -111,7 +111,7 @@ def _add_defining(routes: Blueprint, node: Node) -> None:
         example="curl -X PUT '{node}/v1/checks/jobs/export?in=26h&failures=3'",
     )
     async def put_check(name: str) -> Response:
-        """State a check, and report nothing. The body is the text of its alarm, and may be empty.
+        """Define a check, and report nothing. The body is the text of its alarm, and may be empty.
 
         A new check is watched from now. An existing one keeps its runs, and a changed period counts from
         its last report. A changed calendar counts from now. Each request states the whole definition."""

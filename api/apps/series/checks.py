@@ -90,7 +90,7 @@ def run_and_options(query: Query) -> tuple[GivenRun, Options, list[str]]:
     for name in query:
         if name == "define":
             notes.append(
-                ignored_note(name, "this route reports; to only state a check, use PUT /v1/checks/NAME")
+                ignored_note(name, "this route reports; to only define a check, use PUT /v1/checks/NAME")
             )
         elif name in ("rid", "took", "exit", "failures", "keep_output"):
             try:

@@ -226,7 +226,7 @@ def _to_create(node: Node, targets: list[Target], may_create: bool) -> Target:
     if grant.may_post(parent) and checks.definition(parent):  # a mistyped failure must not count as a success
         raise Problem(
             _no_suffix_code(may_create),
-            f"{last[:40]!r} is no suffix for the check {parent!r}, and there is no check {bare!r};"
+            f"{last[:40]!r} is not a suffix for the check {parent!r}, and there is no check {bare!r};"
             " write fail, start, log or an exit code, or define the longer name with dayfly expect",
         )
     if not may_create:
@@ -244,7 +244,7 @@ def _suffix_refusal(target: Target, is_known: bool, may_create: bool) -> Problem
     if _SIGNAL.fullmatch(suffix):
         if not is_known:
             return None
-        return Problem(_no_suffix_code(may_create), f"the signal {suffix} is no exit code; use /fail")
+        return Problem(_no_suffix_code(may_create), f"the signal {suffix} is not an exit code; use /fail")
     if suffix in ("", "start", "log", "fail") or _EXIT_CODE.fullmatch(suffix):
         return None
     return Problem("bad-request", f"the exit code {suffix[:20]} is not from 0 to 255; use /fail")

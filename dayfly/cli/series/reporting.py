@@ -29,7 +29,7 @@ START_AFTER_S = 10.0
 _REPORT_ERRORS = (BadOption, ConfigError, ForeignHome, NodeRefused, NodeUnreachable, OSError)
 
 _NEEDS_SCHEDULE = (
-    "a text or an option states the whole check, which needs --within or --cron; "
+    "a text or an option defines the whole check, which needs --within or --cron; "
     "to report to the check as it is, give only its name before --"
 )
 

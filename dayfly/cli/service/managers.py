@@ -332,4 +332,6 @@ class RunKey(_WithLogFile):
         system.set_run_value(self._service.name, None)
 
     def finish(self) -> str:
-        return f"{_AT_LOGIN}\nWindows does not restart it after a crash. `dayfly service status` tells."
+        return (
+            f"{_AT_LOGIN}\nWindows does not restart it after a crash. Check it with `dayfly service status`."
+        )

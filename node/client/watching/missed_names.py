@@ -63,7 +63,7 @@ def warn_of_patterns(transport: Transport, selection: Selection) -> None:
     for kind, texts in (("prefix", selection.prefixes), ("name", sorted(selection.names))):
         for text in texts:
             if (start := start_of_pattern(text)) is not None:
-                transport.warn(f"the {kind} {text!r} is no pattern; write prefix={start!r}")
+                transport.warn(f"the {kind} {text!r} cannot have wildcards; write prefix={start!r}")
 
 
 class NameAdvice:

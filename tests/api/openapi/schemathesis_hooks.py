@@ -49,7 +49,7 @@ EXCUSED = [
     # One parameter excludes or replaces another.
     ("GET /v1/(records|files)", 400, "before"),
     ("GET /v1/(records|stream)", 400, "must match both name and prefix"),
-    ("POST /v1/records", 400, "belong into the JSON"),
+    ("POST /v1/records", 400, "belong in the JSON"),
     ("POST /v1/uploads", 400, "Upload-Length is ''"),
     # The values of Upload-Metadata must decode.
     ("POST /v1/uploads", 400, "Upload-Metadata"),

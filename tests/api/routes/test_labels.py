@@ -64,7 +64,7 @@ def test_with_json_they_must_be_in_the_json(node: NodeProcess) -> None:
         for kind in ("application/json", "application/x-ndjson"):
             answer = node.ask("POST", path, '{"id":"never","raw":"x"}', content_type=kind, **headers)
             assert (answer.status, answer.json()["code"]) == (400, "bad-request")
-            assert "into the JSON" in answer.json()["detail"]
+            assert "in the JSON" in answer.json()["detail"]
     assert node.ask("GET", "/v1/records/never").status == 404
 
 

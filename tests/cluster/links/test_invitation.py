@@ -51,7 +51,7 @@ def test_a_line_is_understood_as_people_paste_it(pasted):
 @pytest.mark.parametrize(
     ("pasted", "cause"),
     [
-        ("", "no invitation"),
+        ("", "not an invitation"),
         (LINE[:-4], "40 characters"),
         (LINE[:-2] + "!", "altered"),
         (LINE.replace(":7946", ""), "HOST:PORT"),

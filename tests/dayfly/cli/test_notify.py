@@ -102,7 +102,7 @@ def test_a_refused_rule_is_not_stored(notify, key, receiver):
             ("nothing", "x", f"nothing://{SECRET}"),
             ("at least 10s", "x", good, "--every", "9s"),
             ("gets no records", "x", good, "--every", "1m", "--prefix", "a/"),
-            ("no priority", "x", good, "--min-priority", "loud"),
+            ("not a priority", "x", good, "--min-priority", "loud"),
             ("whsec_", "x", good, "--secret", f"!{SECRET}", "--no-test"),
             ("503", "x", receiver.url("broken")),
             ("would loop", "x", f"ntfy+{node.url}/alerts", "--min-priority", "high"),

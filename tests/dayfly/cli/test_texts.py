@@ -58,7 +58,7 @@ def test_a_priority_is_stored_as_given_and_shown_by_its_name(node, given, shown)
 def test_only_the_option_refuses_what_is_no_priority(node, word):
     done = post(node, "--priority", word, "x")
     assert done.exit_code == 2
-    assert "is no priority; use min, low" in done.stderr
+    assert "is not a priority; use min, low" in done.stderr
     assert headline(posted(node, "--attribute", f"priority=p{word}", "x")) == f"[p{word}] x"
 
 

@@ -143,7 +143,7 @@ def test_a_priority_is_understood_by_name_and_number(level, case, gap):
 
 def test_other_priorities():
     assert required_level("Urgent") == 5
-    with pytest.raises(ValueError, match="'6' is no priority"):
+    with pytest.raises(ValueError, match="'6' is not a priority"):
         required_level("6")
 
 

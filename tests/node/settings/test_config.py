@@ -338,7 +338,7 @@ BAD: list[tuple[str, str, str]] = [
     ("public-url", "https://a.example/dayfly", "a host name or port of its own"),
     ("public-url", "a.example", "https://dayfly.example"),
     ("public-url", "http://a:70000", "https://dayfly.example"),
-    ("public-url", "http://[::]:80", "no address that a client can connect to"),
+    ("public-url", "http://[::]:80", "not an address that a client can connect to"),
     ("multicast", "240.0.0.0:1", "224.0.0.0 to 239.255.255.255"),
     ("multicast", "239.255.77:7946", "write an IPv4 address"),
     ("multicast", "239.256.0.0:7946", "write an IPv4 address"),

@@ -326,7 +326,9 @@ class Checks:
         if not check.schedule.values or ending_of(value):
             return None
         if is_notice(value):
-            self.warn(value, f"this is no report of {name}, because it has a tag that nodes give to notices")
+            self.warn(
+                value, f"this is not a report of {name}, because it has a tag that nodes give to notices"
+            )
             return None
         # The recovery ranks just before the value, which stays the newest. The plan ranks just after it.
         if recovery.is_due_for_value(status):

@@ -125,7 +125,7 @@ def _why_invalid(cron: str, error: str) -> str:
     if _LIKE_CRON.fullmatch(cron):
         return f"is not valid ({error.lower()}); {_EXAMPLE}"
     return (
-        "is no cron expression, and systemd's calendars and intervals are not read;"
+        "is not a cron expression, and systemd's calendars and intervals are not read;"
         f" give the longest time between two reports instead, as in --within 26h, or {_EXAMPLE}"
     )
 

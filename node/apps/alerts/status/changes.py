@@ -32,7 +32,7 @@ def change_warning(
     if not changes:
         return ""
     return (
-        f"this report has {', '.join(changes)}; a report with a schedule states the whole check,"
+        f"this report has {', '.join(changes)}; a report with a schedule defines the whole check,"
         " so give it all options, or report by the name alone"
     )
 

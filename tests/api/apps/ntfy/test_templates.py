@@ -57,9 +57,9 @@ def test_only_message_title_and_priority_are_templates():
     [
         (DATA, {"message": "{{if .t}}a{{end}}"}, 40043, "{{.alert.name}}"),
         (DATA, {"title": "{{.p | upper}}"}, 40043, "the title has '{{.p | upper}}'"),
-        (DATA, {"message": "{{.a"}, 40043, "no field path"),
+        (DATA, {"message": "{{.a"}, 40043, "not a field path"),
         (DATA, {"message": "x" * 20_000}, 40043, "16384"),
-        (DATA, {"message": "{{call .a}}"}, 40044, "no field path"),
+        (DATA, {"message": "{{call .a}}"}, 40044, "not a field path"),
         (DATA, {"template": "github"}, 40047, "alertmanager or grafana"),
         (DATA, {"priority": "{{.a.b}}"}, 40007, "'x'"),
         ("junk", {}, 40042, "not JSON"),

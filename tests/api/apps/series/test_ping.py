@@ -254,7 +254,7 @@ async def test_an_unknown_suffix_is_named_and_changes_nothing():
         for rest, code in (("failure", 404), ("failure?create=1", 400)):
             answer = await it.ask(f"POST /v1/ping/e/j/{rest}", ADMIN)
             assert answer.status == code
-            assert "'failure' is no suffix for the check 'e/j'" in json.loads(answer.body)["detail"]
+            assert "'failure' is not a suffix for the check 'e/j'" in json.loads(answer.body)["detail"]
             assert b"create=1" not in answer.body
         assert results(it, "e/j") == []
 

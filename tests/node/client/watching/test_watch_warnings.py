@@ -118,5 +118,6 @@ def test_a_pattern_gets_one_warning(client, warnings, pattern):
     client.watch_values(pattern).close()
     client.watch(names=pattern).close()
     assert warnings() == [
-        f"the {kind} {pattern!r} is no pattern; write prefix='home/'" for kind in ("prefix", "prefix", "name")
+        f"the {kind} {pattern!r} cannot have wildcards; write prefix='home/'"
+        for kind in ("prefix", "prefix", "name")
     ]

@@ -150,7 +150,7 @@ def _false_success(rule: Rule, answer: Answer) -> str:
     if body in _IGNORED_PINGS:
         return f'{rule.shown_url} answered "{body.decode()}": {_IGNORED_PINGS[body]}'
     if not rule.is_webhook and body.startswith(b"<"):
-        return f"{rule.shown_url} answered with a web page; it is no ntfy server"
+        return f"{rule.shown_url} answered with a web page; it is not an ntfy server"
     return ""
 
 

@@ -62,7 +62,7 @@ async def test_a_webhook_gets_signed_records_and_a_switch_gets_text(receiver):
         ((429, {"retry-after": "7"}, b""), "429 Too Many Requests", 7, False),
         ((413, {}, b""), "413", 0, True),
         ((307, {"location": "/elsewhere"}, b""), "redirects are not followed", 0, False),
-        ((200, {}, b"<!doctype html>"), "no ntfy server", 0, False),
+        ((200, {}, b"<!doctype html>"), "not an ntfy server", 0, False),
     ],
 )
 async def test_a_refusal_has_the_cause_and_no_secret(receiver, answer, words, pause_s, final):
