@@ -95,7 +95,7 @@ def is_urgent(record: Record) -> bool:
 def is_judged_when_relayed(record: Record) -> bool:
     """Return whether a program's validators judge this record when it comes from a peer.
 
-    A client's post can have the tags of a notice, and a message for later has a client's text. The node that
+    A client's post can have the tags of a notice, and a scheduled message has a client's text. The node that
     took them from the client has judged both, with the same validators.
     """
     return not _may_come_from_node(record)

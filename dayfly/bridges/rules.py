@@ -140,7 +140,7 @@ class BridgeRules:
 
 def topic_of(id: str, series: str) -> str:
     """Return a record's topic: the name of its series, or else the topic of its id."""
-    # A message for later that got no name has a generated one, for which nobody can subscribe.
+    # A scheduled message that got no name has a generated one, for which nobody can subscribe.
     if series and not _ULID.fullmatch(series):
         return name_in(id, series)
     return id.rpartition("/")[0]

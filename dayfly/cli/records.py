@@ -47,7 +47,7 @@ from node.process.terminal import EXIT_USAGE, end, json_escaper
 @click.option("--last", type=click.IntRange(1), metavar="N", help="List only the newest N records.")
 @click.option("--limit", "first", type=click.IntRange(1), hidden=True, help="List only the oldest N records.")
 @click.option("--files", is_flag=True, help="List only files, and how much of each the node holds.")
-@click.option("--waiting", is_flag=True, help="List checks, pauses and messages for later.")
+@click.option("--waiting", is_flag=True, help="List checks, pauses and scheduled messages.")
 @node_options
 @json_option
 def list_records(

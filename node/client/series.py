@@ -22,7 +22,7 @@ from validator.series import FAILED_TAG
 
 # The client's own error code for a node without `/v1/series`.
 OLD_NODE = "old-node"
-OLD_NODE_REASON = "the node is of an earlier release, without values and messages for later; upgrade it"
+OLD_NODE_REASON = "the node is of an earlier release, without values and scheduled messages; upgrade it"
 
 TEXT = "text/plain; charset=utf-8"
 
@@ -194,7 +194,7 @@ def name_path(name: str) -> str:
 
 
 def own_fields(attributes: Mapping[str, str] | None, ttl: str | int | None) -> Mapping[str, str]:
-    """Return the attributes of a message for later or an alarm, with its TTL. Raises BadOption."""
+    """Return the attributes of a scheduled message or an alarm, with its TTL. Raises BadOption."""
     from node.client.signing import stored_attributes  # slow import
 
     return stored_attributes(_own(attributes), ttl)

@@ -14,7 +14,7 @@ from validator.label import LABEL_NAMES
 # Per object. Each costs about 1 µs, and a million fit into a request body.
 FIELDS_MAX = 100_000
 
-# What people call the time of a message for later.
+# What people call the time of a scheduled message.
 DELAY_NAMES = ("in", "at", "delay")
 
 # JavaScript writes such an escape when a text was cut between the two halves of a character.

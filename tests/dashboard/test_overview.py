@@ -1,4 +1,4 @@
-"""The panels of checks, machines, destinations and messages for later."""
+"""The panels of checks, machines, destinations and scheduled messages."""
 
 import re
 import signal

@@ -1,4 +1,4 @@
-"""Planted bugs in the rule of plans: messages for later, and alarms for missing reports."""
+"""Planted bugs in the rule of plans: scheduled messages, and alarms for missing reports."""
 
 from msgspec.structs import replace
 

@@ -46,7 +46,7 @@ def due_ms_of(params: NtfyParams, now_ms: int) -> int | None:
     if not (text := params.value("delay")):
         return None
     if params.forbids_cache():
-        raise Problem("bad-request", "a message for later must be stored; remove `Cache: no`", ntfy=40002)
+        raise Problem("bad-request", "a scheduled message must be stored; remove `Cache: no`", ntfy=40002)
     try:
         return future_ms(text, now_ms)
     except ValueError as error:

@@ -1,1 +1,1 @@
-"""`/v1/series`: current values, and messages for later."""
+"""`/v1/series`: current values, and scheduled messages."""

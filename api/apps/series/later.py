@@ -1,4 +1,4 @@
-"""Messages for later over HTTP: `in`, `at` and reports, and the warning of routes that cannot wait."""
+"""Scheduled messages over HTTP: `in`, `at` and reports, and the warning of routes that cannot wait."""
 
 from typing import Final
 
@@ -53,7 +53,7 @@ ONE_COPY: Final = (
 
 
 def wants_later() -> bool:
-    """Return whether the current request is a message for later or a report, and not a plain value."""
+    """Return whether the current request is a scheduled message or a report, and not a plain value."""
     query = Query(request.query_string)
     return bool(_delay_names()) or "failure" in query or defines_check(query)
 

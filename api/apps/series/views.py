@@ -55,7 +55,7 @@ class CheckView(msgspec.Struct, frozen=True):
 
 
 class ScheduledView(PlanView, frozen=True, omit_defaults=True):
-    """The answer to a message for later. `warning` says why it may be lost or go unheard, or that it has
+    """The answer to a scheduled message. `warning` says why it may be lost or go unheard, or that it has
     ended a check. If the client waited for other nodes, `reach` says how many hold the plan. Only the answer
     to a report has `check`."""
 

@@ -25,13 +25,13 @@ def check_metrics(node: Node) -> Iterator[Metric]:
             succeeded_s[status.name] = history.success.at / 1000
         if history.runs and history.runs[-1].took is not None:
             took_s[status.name] = history.runs[-1].took / 1000
-    yield metric("dayfly_series_waiting", "Names with a message for later or an expected report.", waiting)
+    yield metric("dayfly_series_waiting", "Names with a scheduled message or an expected report.", waiting)
     yield metric("dayfly_series_late", "Checks that are late or have failed.", late)
     yield metric("dayfly_checks", "Checks of the cluster, by their state.", states, "state")
     help = "When a check last succeeded, in Unix time."
     yield metric("dayfly_check_last_success_timestamp_seconds", help, succeeded_s, "check")
     yield metric("dayfly_check_last_run_seconds", "How long a check's last run took.", took_s, "check")
-    yield metric("dayfly_planned_total", "Messages for later, by what this node did.", totals, "result")
+    yield metric("dayfly_planned_total", "Scheduled messages, by what this node did.", totals, "result")
 
 
 def health_metrics(node: Node) -> Iterator[Metric]:

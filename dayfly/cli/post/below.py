@@ -18,7 +18,7 @@ def asking_first(client: Client, address: NodeAddress) -> Client:
 
 
 def waiting_below(client: Client, prefix: str) -> list[str]:
-    """Return the names that have an alarm or a message for later."""
+    """Return the names that have an alarm or a scheduled message."""
     try:
         return [row.name for row in client.series(prefix=prefix, waiting=True)]
     except NodeRefused as refused:

@@ -147,7 +147,7 @@ def _check_later(delay: str | None, at: datetime | None, others: dict[str, objec
     if delay is not None and at is not None:
         end("give --in or --at, not both", EXIT_USAGE)
     for option in filter(others.get, others):
-        end(f"a message for later does not work with {option}; leave that out", EXIT_USAGE)
+        end(f"a scheduled message does not work with {option}; leave that out", EXIT_USAGE)
 
 
 class _TakesNegativeNumbers(click.Command):

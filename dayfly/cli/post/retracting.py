@@ -59,7 +59,7 @@ def retract(
     dayfly retract old-server/ --checks
 
     Retracting a name deletes all its values or versions, its scheduled message and its check. With a slash at
-    the end, every file, text and value below that prefix is retracted; checks and messages for later stay,
+    the end, every file, text and value below that prefix is retracted; checks and scheduled messages stay,
     and the exit code is then 1. With --checks, the checks end too.
 
     Whoever has read the text still has it. The id cannot be used again until the time that the command
@@ -198,7 +198,7 @@ def _retract_folder(
     if reach is not None and not wants_json(as_json):
         click.echo(f"{plain(prefix)}  retracted{reached(reach)}")
     for name in waiting:
-        tell(f"{name} stays, because it has an alarm or a message for later; retract it by its name")
+        tell(f"{name} stays, because it has an alarm or a scheduled message; retract it by its name")
     if len(waiting) > 1:
         tell(f"to end all checks below {prefix}, add --checks")
     tell_lost(reach, "may still serve the folder")

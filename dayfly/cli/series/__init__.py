@@ -1,1 +1,1 @@
-"""Commands for current values, messages for later and expected reports."""
+"""Commands for current values, scheduled messages and expected reports."""

@@ -31,7 +31,7 @@ def moment(time_ms: int) -> str:
 
 
 def when_due(plan: Plan) -> str:
-    """Return the words that confirm a report or a message for later."""
+    """Return the words that confirm a report or a scheduled message."""
     text = f"due {moment(plan.due_at)}, in {time_span(plan.due_at - plan.planned)}"
     if plan.expects and FAILED_TAG in tags_in(plan.attributes):
         text = f"reported a failure; next report {text}"
@@ -90,7 +90,7 @@ def _cells(row: Series, now_ms: int) -> tuple[str, str, str, str]:
 
 
 def _plan_cells(row: Series, now_ms: int) -> tuple[str, str, str]:
-    """Return the state, time and text of a message for later, or of an alarm of an earlier release."""
+    """Return the state, time and text of a scheduled message, or of an alarm of an earlier release."""
     if row.plan is None or row.late_since is not None:
         message = row.plan or row.newest
         return "late", f"for {time_span(now_ms - (row.late_since or now_ms))}", message.raw if message else ""

@@ -1,10 +1,10 @@
-"""Alerts: messages for later, checks, watched machines, and forwarding to destinations.
+"""Alerts: scheduled messages, checks, watched machines, and forwarding to destinations.
 
 `alerts.py` builds and runs the rules, and `application.py` gives them a real node's I/O. Each of
 `plans`, `checks`, `members` and `notify` imports only those before it. `scheduling` joins plans and checks
 with values, and `status` sums everything up.
 
-A message for later (`plans` has the states and invariants):
+A scheduled message (`plans` has the states and invariants):
 
 1. `scheduling.planner` checks it, and stores it inside a hidden record, the *plan*.
 2. On each node, `scheduling.tracker` keeps the newest plan of each name in an index, at a start also from the

@@ -1,4 +1,4 @@
-// The panel of messages for later.
+// The panel of scheduled messages.
 // Plans are hidden records, which no feed brings, so it polls.
 
 import { ask } from "./ask.js";

@@ -68,7 +68,7 @@ export class RowView {
       "wrong",
       tags.some((tag) => TROUBLES.has(tag)),
     );
-    // Any node may send a notice or a message for later, so its source says nothing about the machine that it
+    // Any node may send a notice or a scheduled message, so its source says nothing about the machine that it
     // concerns.
     this.source = record.attributes.planned || tags.some((tag) => NOTICE_TAGS.has(tag)) ? "" : record.source;
     this.time.dateTime = new Date(record.time_stamp).toISOString();

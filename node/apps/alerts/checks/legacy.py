@@ -1,8 +1,8 @@
 """All that checks do for the sake of releases without a registry (0.2.0 and earlier).
 
 A *legacy plan* is a report without a definition. Those releases make only such plans, and this one does when
-the registry is full. It is shown as a check with a guessed definition. Its alarm fires once, as a message for
-later does. It becomes a real check with its next report, or when the scheduler cannot send that alarm.
+the registry is full. It is shown as a check with a guessed definition. Its alarm fires once, as a scheduled
+message does. It becomes a real check with its next report, or when the scheduler cannot send that alarm.
 
 Those releases also fire the plans of defined checks, and know nothing of the entries. So an alert must be the
 record that they make, or one that they do not take for false.

@@ -111,7 +111,7 @@ def recovery(name: str, check: StoredCheck, time_stamp: int) -> Draft:
 def ended(name: str, text: str, wall_ms: int) -> Draft:
     """Return the notice that a check has ended.
 
-    It is no member of the series, because it would hide the value or replace the message for later.
+    It is no member of the series, because it would hide the value or replace the scheduled message.
     """
     return Draft(id_under(name, id_suffix(wall_ms, name)), text, join_label({"tags": ENDED_TAG}), wall_ms)
 

@@ -34,9 +34,9 @@ def is_due_for_request(
             # This node knows of no alarm, but another may have fired it.
             return True
     if previous is not None and previous.id and not previous.expects and previous.due_at <= at_ms:
-        # The report replaces a message for later that is due, which subscribers may have taken for an alarm.
+        # The report replaces a scheduled message that is due, which subscribers may have taken for an alarm.
         return True
-    # The last word that subscribers have under this name is an alarm, or a message for later.
+    # The last word that subscribers have under this name is an alarm, or a scheduled message.
     return newest is not None and is_planned(newest)
 
 

@@ -194,6 +194,6 @@ def _group_of(record: Record) -> str:
     if record.id.startswith(NOTIFY_PREFIX):
         return "receipts of forwarded alerts"
     if record.id.startswith(".later/"):
-        return "reports and messages for later"
+        return "reports and scheduled messages"
     topic, slash, _ = record.id.partition("/")
     return f"{topic[:_TOPIC_CHARS_MAX]}/" if slash else "records without a topic"

@@ -1,4 +1,4 @@
-"""Plans: messages for later, and the reports of checks (docs/contributing/decisions/0020).
+"""Plans: scheduled messages, and the reports of checks (docs/contributing/decisions/0020).
 
 A *plan* is a hidden record that holds a finished message and its due time. It has a name, and a rank among
 the values of that name (`node.apps.values`). An alarm for a missing report is a plan that each report

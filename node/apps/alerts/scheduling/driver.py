@@ -22,4 +22,4 @@ async def run_scheduler(scheduler: Scheduler, runtime: Runtime) -> None:
         missed = scheduler.totals["missed"] - missed_before
         if missed:
             reason = "their TTL ran out while no node could send them, or another record has their id"
-            _log.warning("messages for later were not sent by this node", count=missed, reason=reason)
+            _log.warning("scheduled messages were not sent by this node", count=missed, reason=reason)

@@ -22,7 +22,7 @@ ID_TAKEN: Final = Verdict(Outcome.IGNORE, "id-conflict", "a record already has t
 UNSIGNED: Final = Verdict(
     Outcome.REJECT,
     "unsigned",
-    "a message for later is signed by the nodes, which cannot sign with --validator ed25519; "
+    "a scheduled message is signed by the nodes, which cannot sign with --validator ed25519; "
     "post it when it is due, or use --validator hmac-sha256",
 )
 
@@ -38,12 +38,12 @@ def of_message(posted: PostedRecord, recovery_text: str) -> Verdict | None:
     for what, text in (("the text", posted.raw), ("back", recovery_text)):
         size = len(text.encode(errors="replace"))
         if size > TEXT_BYTES_MAX:
-            most = f"a message for later may have at most {TEXT_BYTES_MAX}"
+            most = f"a scheduled message may have at most {TEXT_BYTES_MAX}"
             return _reject("too-large", f"{what} is too long: it has {size} bytes, and {most}")
     if (posted.attributes or {}).get("type") == FILE_TYPE:
         return _reject("bad-attribute", "a file cannot be sent later; send it now, or plan a link to it")
     if posted.signature is not None:
-        return _reject("unsigned", "nodes sign a message for later when it is due; send no signature")
+        return _reject("unsigned", "nodes sign a scheduled message when it is due; send no signature")
     return None
 
 
@@ -65,7 +65,7 @@ def of_room(limit: str) -> Verdict | None:
 
 
 def of_delay_without_room(delay_ms: int, delay_ms_max: int, limit: str) -> Verdict | None:
-    """Like `of_delay`, for a check that meets this limit, and so is only a message for later."""
+    """Like `of_delay`, for a check that meets this limit, and so is only a scheduled message."""
     if delay_ms <= delay_ms_max:
         return of_delay(delay_ms, delay_ms_max)
     longest = f"a further one can wait at most {duration_text(delay_ms_max)}"
@@ -91,7 +91,7 @@ def of_label(label: str) -> Verdict | None:
 def of_ttl(life_ms: int) -> Verdict | None:
     if life_ms >= LIFE_MS_MIN:
         return None
-    need = f"a message for later needs a TTL of at least {duration_text(LIFE_MS_MIN)}, because clocks differ"
+    need = f"a scheduled message needs a TTL of at least {duration_text(LIFE_MS_MIN)}, because clocks differ"
     return _reject(
         "bad-ttl", f"{need}, and this one has {duration_text(life_ms)}; raise its ttl, or the nodes' --ttl"
     )

@@ -106,7 +106,7 @@ class Planner:
         return status.report.due_at
 
     def names(self, prefix: str = "", after: str = "", count_max: int | None = None) -> list[str]:
-        """Return the names that have a check or a message for later, sorted."""
+        """Return the names that have a check or a scheduled message, sorted."""
         plans = self._index.under(prefix, after)
         others = (plan.name for plan in plans if (plan.raw or plan.expects) and not self._checks.owns(plan))
         names = groupby(merge(self._checks.names(prefix, after), others))

@@ -1,4 +1,4 @@
-"""ntfy's messages for later. tests/system/test_alarms.py waits for them to come."""
+"""ntfy's scheduled messages. tests/system/test_alarms.py waits for them to come."""
 
 import json
 

@@ -87,7 +87,7 @@ async def test_a_report_is_not_acknowledged_while_its_definition_cannot_be_saved
     async with live() as it:
         monkeypatch.setattr(it.node.cluster.registry, "wait_until_saved", cannot)
         assert (await refused(it, "PUT", REPORT))["code"] == "not-durable"
-        await say(it, "PUT", "/v1/series/jobs/b?in=1h", "a message for later needs no entry")
+        await say(it, "PUT", "/v1/series/jobs/b?in=1h", "a scheduled message needs no entry")
 
 
 async def test_a_pause_holds_the_alarm_back_until_it_is_resumed(pass_time):
