@@ -18,6 +18,7 @@ from cluster.discovery.multicast import own_addresses
 from cluster.status import PeerView
 from cluster.tokens.entry import format_prefix
 from node.core import Core
+from node.inputs.names import join_names
 from node.schema.phone import PhoneCode, PhoneStep, PhoneView
 from node.settings.certificates import CERTIFICATE_FILE
 from node.settings.config import Config
@@ -168,8 +169,7 @@ def _one_node_step(peers: Sequence[PeerView]) -> PhoneStep:
         for peer in peers
         if peer.name
     ]:
-        more = f" and {len(others) - OTHERS_MAX} more" if others[OTHERS_MAX:] else ""
-        text += f" It can also subscribe at the others: {', '.join(others[:OTHERS_MAX])}{more}."
+        text += f" It can also subscribe at the others: {join_names(others, OTHERS_MAX)}."
     text += " To be told by whichever node lives, also away from home, forward alerts to an outside service:"
     return PhoneStep("One node only", text, "dayfly notify add phone ntfy+https://ntfy.sh/TOPIC")
 

@@ -6,6 +6,7 @@ import msgspec
 
 from cluster.tokens.access import NodeAccess
 from dayfly.cli.reach_words import listed
+from node.inputs.duration import rough_duration_text
 from node.system import shell_line
 
 FORGET_HINT = "if a node is gone for good: dayfly forget NAME"
@@ -104,11 +105,7 @@ def undialable(errors: Mapping[str, str]) -> str:
 
 
 def _ago(seconds: float) -> str:
-    if seconds < 60:
-        return f"{seconds // 1:.0f} s ago"
-    if seconds >= 2 * 86_400:
-        return f"{seconds // 86_400:.0f} days ago"
-    return f"{seconds // 60:.0f} min ago" if seconds < 3600 else f"{seconds // 3600:.0f} h ago"
+    return f"{rough_duration_text(int(seconds * 1000))} ago"
 
 
 def old_disk_warning(name: str, risk: str) -> str:

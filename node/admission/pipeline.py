@@ -27,7 +27,7 @@ from node.admission.posts import (
     is_hidden,
 )
 from node.admission.series_order import SeriesOrder
-from node.inputs.duration import duration_s
+from node.inputs.duration import duration_s, duration_text
 from node.names.new_id import new_id
 from storage import (
     HolderUnreadable,
@@ -416,7 +416,7 @@ class Admission:
                 ttl_s = duration_s(str(ttl), math.inf)
                 if ttl_s * 1000 > self._ttl_ms:
                     raise ValueError(
-                        f"{ttl!r} is longer than the cluster's {self._ttl_ms / 1000:g}s; "
+                        f"{ttl!r} is longer than the cluster's {duration_text(self._ttl_ms)}; "
                         "set that with --ttl on all nodes, to at most 7d"
                     )
                 if not ttl_s.is_integer() or ttl_s < TTL_S_MIN:

@@ -63,7 +63,10 @@ def duration_text(ms: int) -> str:
 
 
 def rough_duration_text(ms: int) -> str:
-    """Return a duration for a sentence, such as 12 min."""
+    """Return a duration for a sentence, such as 12 min.
+
+    The result is part of reminders that all nodes must make alike, also across releases, so do not change it.
+    """
     seconds = max(ms, 0) // 1000
     minutes = seconds // 60
     hours = seconds // 3600

@@ -6,6 +6,7 @@ no-break spaces, the joiners of Persian and of emoji, and every character that i
 
 import re
 import unicodedata
+from collections.abc import Sequence
 
 from node.inputs.text import NotText, decode
 
@@ -22,6 +23,16 @@ _WINDOWS_DEVICE = r"(?i)(CON|PRN|AUX|NUL|CONIN\$|CONOUT\$|(COM|LPT)[0-9¹²³]) 
 
 def plain(text: str) -> str:
     return UNSAFE.sub("\N{MIDDLE DOT}", text)
+
+
+def join_names(names: Sequence[str], most: int) -> str:
+    """Return "a, b and c" for a sentence, or "a, b and 3 more" if there are over `most` names.
+
+    The result is part of notices that all nodes must make alike, also across releases, so do not change it.
+    """
+    if len(names) > most:
+        names = [*names[:most], f"{len(names) - most} more"]
+    return f"{', '.join(names[:-1])} and {names[-1]}" if len(names) > 1 else "".join(names)
 
 
 def decode_name(data: bytes) -> str:

@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 
 from cluster.keys.cluster_key import ClusterKey
 from cluster.tokens.access import NodeAccess
+from node.inputs.duration import duration_text
 from node.settings.key_files import read_cluster_key_file
 from node.settings.sources import ConfigError, SettingText, read_setting, setting_label
 from node.settings.table import SETTINGS, SETTINGS_BY_FIELD, Settings
@@ -109,7 +110,7 @@ def _check_together(found: Mapping[str, Any], labels: Mapping[str, str]) -> None
         if upstream in own_urls:
             raise ConfigError(f"{label}: {upstream} is your own server; write for example https://ntfy.sh")
     if (found["redis_ttl"] or 0) * 1000 > found["ttl"]:
-        label, most = labels["redis_ttl"], f"{found['ttl'] / 1000:g}s"
+        label, most = labels["redis_ttl"], duration_text(found["ttl"])
         raise ConfigError(f"{label}: {found['redis_ttl']}s is longer than --ttl; use at most {most}, or off")
     if len(found["target"]) > TARGETS_MAX:
         raise ConfigError(f"{labels['target']}: there are too many targets; use at most {TARGETS_MAX}")

@@ -10,6 +10,7 @@ from node.apps.alerts.checks.state import KnownCheck
 from node.apps.alerts.members.notices import series_name
 from node.apps.alerts.notify.message import priority_in
 from node.apps.alerts.notify.rule import MACHINE_DOWN_PRIORITY, Rule
+from node.inputs.names import join_names
 from node.node import Node
 from node.schema.notify import RuleView, SenderView, WarningView
 
@@ -134,9 +135,7 @@ def _unforwarded(node: Node, watched: set[str], checks: Iterable[KnownCheck]) ->
     alarms += [(status.name, priority_in(status.check.attributes)) for status in checks]
     names = [name for name, level in alarms if not any(rule.takes(name, level, True) for rule in rules)]
     if names:
-        named = ", ".join(names[:_NAMED_MAX])
-        if len(names) > _NAMED_MAX:
-            named += f" and {len(names) - _NAMED_MAX} more"
+        named = join_names(names, _NAMED_MAX)
         fix = "add one without filters: dayfly notify add phone ntfy+https://ntfy.sh/TOPIC"
         if not node.tokens.has_table:
             fix = f"give the node a cluster key with `dayfly init`, then {fix}"

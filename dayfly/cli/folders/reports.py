@@ -18,7 +18,7 @@ from dayfly.cli.folders.sending import SentFolder
 from dayfly.cli.reach_words import tell_lost
 from dayfly.cli.table import byte_size
 from node.client.transfer import file_path
-from node.inputs.names import plain
+from node.inputs.names import join_names, plain
 from node.process.terminal import tell
 
 _NAMED_MAX = 3
@@ -87,6 +87,4 @@ def _summary(name: str, results: Counter[str], size: int) -> str:
 
 
 def _some(names: list[str]) -> str:
-    more = len(names) - _NAMED_MAX
-    first = ", ".join(sorted(names)[:_NAMED_MAX])
-    return f"{first} and {more:,} more" if more > 0 else first
+    return join_names(sorted(names), _NAMED_MAX)

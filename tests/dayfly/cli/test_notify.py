@@ -37,7 +37,7 @@ def test_a_rule_holds_for_the_cluster_and_a_broken_way_out_is_loud(run, notify, 
         nodes.constants |= PATIENT
         a, b = (nodes.add("--name", name, "--data-dir", str(tmp_path / name)) for name in "ab")
         nodes.wait_linked()
-        wait_until(lambda: "the alarms of nodes/a, nodes/b" in doctor(run, a), "doctor misses a rule")
+        wait_until(lambda: "the alarms of nodes/a and nodes/b" in doctor(run, a), "doctor misses a rule")
         add = ["notify", "add", "hook", "-", "--node", "a"]
         added = dayfly(*add, stdin=receiver.url("good").encode(), XDG_STATE_HOME=str(tmp_path / "state"))
         assert (added.code, added.lines[0]["new"], receiver.count("good", "a test")) == (0, True, 1)

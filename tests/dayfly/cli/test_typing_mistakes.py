@@ -159,7 +159,7 @@ def test_a_command_that_finds_no_own_node_explains_the_demo(tmp_path):
         ("up --print-config --records-max 1,000,000", "write 1000000"),
         ("up --print-config --ttl 40d", "1s to 7d"),
         ("up --print-config --file-rate 20Mb", "could mean bits"),
-        ("post --ttl 40d x", "the cluster's 86400s"),
+        ("post --ttl 40d x", "the cluster's 1d"),
         ("invite --expires 40d", "1s to 10m"),
     ],
 )

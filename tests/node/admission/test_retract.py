@@ -146,7 +146,7 @@ def test_bad_attributes_are_refused_by_name(
 
 def test_a_ttl_above_the_clusters_names_the_setting(admission: Replica) -> None:
     assert post(admission, ttl="3d").verdict.reason == (
-        "ttl: '3d' is longer than the cluster's 86400s; set that with --ttl on all nodes, to at most 7d"
+        "ttl: '3d' is longer than the cluster's 1d; set that with --ttl on all nodes, to at most 7d"
     )
 
 

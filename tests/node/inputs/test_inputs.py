@@ -9,7 +9,7 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from node.inputs.duration import duration_s
-from node.inputs.names import UNSAFE, display_key, plain, safe_name
+from node.inputs.names import UNSAFE, display_key, join_names, plain, safe_name
 from node.inputs.priority import PRIORITIES, priority_level, required_level
 from node.inputs.text import NotText, charset_of, decode
 
@@ -139,6 +139,21 @@ def test_what_is_no_duration_is_refused_in_a_short_sentence(text):
 @given(st.integers(1, 5), st.sampled_from([str.lower, str.upper, str.title]), st.text(" ", max_size=2))
 def test_a_priority_is_understood_by_name_and_number(level, case, gap):
     assert priority_level(gap + case(PRIORITIES[level - 1])) == priority_level(f"{level}{gap}") == level
+
+
+@pytest.mark.parametrize(
+    ("names", "most", "text"),
+    [
+        ("", 3, ""),
+        ("a", 1, "a"),
+        ("ab", 1, "a and 1 more"),
+        ("ab", 3, "a and b"),
+        ("abc", 3, "a, b and c"),
+        ("abcde", 3, "a, b, c and 2 more"),
+    ],
+)
+def test_names_are_joined_for_a_sentence(names, most, text):
+    assert join_names(list(names), most) == text
 
 
 def test_other_priorities():

@@ -308,7 +308,7 @@ BAD: list[tuple[str, str, str]] = [
     ("name", "\udc80", "at most 64 bytes"),
     ("redis-ttl", "9s", "whole seconds from 10s on"),
     ("redis-ttl", "10.5s", "whole seconds from 10s on"),
-    ("redis-ttl", "90000s", "longer than --ttl; use at most 86400s"),
+    ("redis-ttl", "90000s", "longer than --ttl; use at most 1d"),
     ("ttl", "999ms", "use 1s to 7d"),
     ("ttl", "0", "use 1s to 7d"),
     ("ttl", f"{TTL_MS_MAX + 1}ms", "use 1s to 7d"),

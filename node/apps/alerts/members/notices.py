@@ -9,6 +9,7 @@ from msgspec import Meta, Struct
 from cluster.registry.machines import Name, TimeMs
 from node.apps.alerts.plans.plan import Draft
 from node.inputs.duration import rough_duration_text
+from node.inputs.names import join_names
 from node.names.new_id import has_entropy, make_id
 from validator import FUTURE_MS_MAX, write_label
 from validator.series import DOWN_TAG, RECOVERED_TAG, value_id
@@ -57,11 +58,8 @@ def lost_contact_text(name: str, suspects: Sequence[str]) -> str:
     text = f"{name} {LOST_CONTACT}"
     if not suspects:
         return text
-    if len(suspects) == 1:
-        return f"{suspects[0]} is down, or {text}"
-    if len(suspects) > _SUSPECTS_NAMED_MAX:
-        suspects = [*suspects[:_SUSPECTS_NAMED_MAX], f"{len(suspects) - _SUSPECTS_NAMED_MAX} more"]
-    return f"{', '.join(suspects[:-1])} and {suspects[-1]} are down, or {text}"
+    verb = "is" if len(suspects) == 1 else "are"
+    return f"{join_names(suspects, _SUSPECTS_NAMED_MAX)} {verb} down, or {text}"
 
 
 def down_notice(member_id: str, absence: Absence) -> Draft:

@@ -15,6 +15,7 @@ from node.apps.alerts.notify.backlog import Backlog, Item
 from node.apps.alerts.notify.context import NodeContext
 from node.apps.alerts.notify.message import Message
 from node.apps.alerts.notify.rate_limit import MACHINES, REPEATS
+from node.inputs.names import join_names
 
 # The longest wait for the other notices. With partial views, machines that fell silent together are missed
 # up to 23 s apart: the first when a link ends, and the last when its member fact is overdue.
@@ -55,7 +56,8 @@ class CutOff:
     def message(self, items: list[Item]) -> Message:
         """Return the message that stands for these notices."""
         down = sorted({item.name.removeprefix(notices.PREFIX) for item in items})
-        text = f"{_listed(down)} are down, or {_listed(self._group())} may be cut off"
+        group = join_names(self._group(), _NAMES_MAX)
+        text = f"{join_names(down, _NAMES_MAX)} are down, or {group} may be cut off"
         id = f"summary-{min(item.key for item in items).hex()}"
         priority = max(item.priority for item in items)
         return Message(id, f"{len(down)} machines are out of reach", text, priority, sequence=id)
@@ -87,11 +89,3 @@ class CutOff:
         return sorted(
             [self._context.name, *(m.value.name for m in others if m.value.down_after_ms and m.is_present)]
         )
-
-
-def _listed(names: list[str]) -> str:
-    if len(names) > _NAMES_MAX:
-        return f"{', '.join(names[:_NAMES_MAX])} and {len(names) - _NAMES_MAX} more"
-    if len(names) == 1:
-        return names[0]
-    return f"{', '.join(names[:-1])} and {names[-1]}"

@@ -7,6 +7,7 @@ from cluster.membership.peers import LINKS_MAX
 from cluster.registry.machines import MEMBERS_MAX, Machines
 from cluster.status import ClusterStatus, PeerView
 from cluster.tokens.access import NodeAccess
+from node.inputs.names import join_names
 from node.schema.backlog import BEHIND_FIX, describe_backlog
 from node.schema.notify import WarningView
 
@@ -74,8 +75,7 @@ def long_out_of_sync(peers: Sequence[PeerView], contacts: Sequence[Contact]) -> 
 
 
 def _named(peers: Sequence[PeerView]) -> str:
-    first = peers[0].name or peers[0].address
-    return first if len(peers) == 1 else f"{first} and {len(peers) - 1} more"
+    return join_names([peer.name or peer.address for peer in peers], 1)
 
 
 def _refused_peers(cluster: ClusterStatus) -> list[PeerView]:

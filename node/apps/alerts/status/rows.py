@@ -1,6 +1,6 @@
 """The rows of the status. No I/O and no clock."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from itertools import groupby
 from typing import Final, TypeVar
 
@@ -8,6 +8,7 @@ from msgspec.structs import asdict
 
 from node.apps.alerts.checks import state as check_state
 from node.apps.alerts.checks.history import History, StoredRun
+from node.inputs.names import join_names
 from node.schema.results import CheckResult
 from node.schema.schedule_words import schedule_text
 from node.schema.status import CheckStatus, DestinationStatus, LatePeriod, MachineStatus
@@ -77,19 +78,11 @@ def _taking_turns(history: History) -> dict[str, StoredRun]:
 def _turns_note(last_runs: dict[str, StoredRun]) -> str:
     if not last_runs:
         return ""
-    note = f"{_listed(list(last_runs))} take turns"
+    note = f"{join_names(list(last_runs), _NAMED_MAX)} take turns"
     failed = [sender for sender, run in last_runs.items() if run.has_failed]
     if failed:
-        return f"{_listed(failed)} failed last time; {note}"
+        return f"{join_names(failed, _NAMED_MAX)} failed last time; {note}"
     return note
-
-
-def _listed(names: Sequence[str]) -> str:
-    if len(names) == 1:
-        return names[0]
-    if len(names) > _NAMED_MAX:
-        names = [*names[:_NAMED_MAX], f"{len(names) - _NAMED_MAX} more"]
-    return f"{', '.join(names[:-1])} and {names[-1]}"
 
 
 def _note(status: check_state.KnownCheck) -> str:
