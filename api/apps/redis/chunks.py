@@ -2,8 +2,10 @@
 
 import math
 from collections.abc import Sequence
+from operator import attrgetter
 
 from api.apps.redis.messages import is_replay, payload_of, replay_before_ms
+from api.apps.redis.resp import value
 from api.feeds.feed import CHUNK_RECORDS, FEED_CHUNK_BYTES
 from eventbus import Event
 from node.core import Core
@@ -11,6 +13,20 @@ from validator import Record
 
 # A sequence number, the record unless it is for no subscriber, and its id up to and including the last slash.
 Arrival = tuple[int, Record | None, str]
+
+
+class Payload:
+    """What subscribers get of a record. It is encoded only when it is sent, because that copies a text."""
+
+    def __init__(self, record: Record) -> None:
+        self._data = payload_of(record)
+        self._encoded = b""
+        self.size = len(self._data)
+
+    def encoded(self) -> bytes:
+        if not self._encoded:
+            self._encoded = value(self._data)
+        return self._encoded
 
 
 class ChunkReader:
@@ -21,7 +37,7 @@ class ChunkReader:
         self._started_empty = node.journal is None or not node.journal.restored
         self._key: tuple[int, tuple[str, ...], int] | None = None
         self._chunk: list[Arrival] = []
-        self._payloads: dict[int, bytes | str] = {}
+        self._payloads: dict[int, Payload] = {}
         self._valid_until_ms = 0.0
         node.bus.listen(self._forget, "feeds")
 
@@ -37,13 +53,15 @@ class ChunkReader:
                 (n, None, "") if r is None or is_replay(r, before_ms) else (n, r, r.id[: r.id.rfind("/") + 1])
                 for n, r in arrived
             ]
-            self._valid_until_ms = min((node.ends_at(r) for _, r in arrived if r), default=math.inf)
+            records = [record for _, record in arrived if record is not None]
+            # Keys sort by expiry.
+            self._valid_until_ms = node.ends_at(min(records, key=attrgetter("key"))) if records else math.inf
         return self._chunk
 
-    def payload(self, seq: int, record: Record) -> bytes | str:
-        """Return `payload_of` for a record of the last chunk."""
+    def payload(self, seq: int, record: Record) -> Payload:
+        """Return the payload of a record of the last chunk."""
         if seq not in self._payloads:
-            self._payloads[seq] = payload_of(record)
+            self._payloads[seq] = Payload(record)
         return self._payloads[seq]
 
     def _forget(self, events: Sequence[Event]) -> None:

@@ -12,7 +12,7 @@ import trio
 from api.access.grant import Grant
 from api.access.rules import Access
 from api.apps.redis.channels import SubscriberCounts, Subscriptions, matches, prefix_of
-from api.apps.redis.chunks import ChunkReader
+from api.apps.redis.chunks import ChunkReader, Payload
 from api.apps.redis.messages import posted_of
 from api.apps.redis.resp import (
     COMMAND_BYTES_MAX,
@@ -50,6 +50,11 @@ _INFO = f"redis_version:{REDIS_VERSION}\r\ndayfly_version:{VERSION}\r\nloading:0
 _AFTER_MESSAGES = (b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"PING", b"QUIT")
 # Clients try these when they connect, and go on without them. So their refusal is not logged.
 _PROBES = (b"CLIENT", b"COMMAND")
+
+_QUEUED = b"+QUEUED\r\n"
+# Python needs this much for the objects of a queued command.
+_QUEUED_BYTES = 200
+_BAD_QUEUE = "nothing was published: only PUBLISH can follow MULTI, with 1 MiB in all"
 
 _NO_AUTH = error("Authentication required; send AUTH with a token or password of this node", "NOAUTH")
 # Laravel broadcasts through a script, and its client phpredis raises no exception for an `ERR`.
@@ -123,8 +128,11 @@ class RedisSession:
     async def answers(self, commands: list[Words]) -> AsyncGenerator[bytes]:
         """Run commands in order, and yield the replies. Raises RespError."""
         for publishes, group in groupby(filter(None, commands), _is_publish):
-            if publishes and self._queued is None:
-                yield await self._publish(list(group))  # together, so that they share one write to the disk
+            if publishes:
+                if self._queued is None:
+                    yield await self._publish(list(group))  # together, so that they share a write to the disk
+                else:
+                    yield self._queue(self._queued, list(group))
                 continue
             for name, *rest in group:
                 words = [name.upper(), *rest]
@@ -132,7 +140,7 @@ class RedisSession:
                 while words[0] in (b"SUBSCRIBE", b"PSUBSCRIBE") and not self._feeds.node.ready:  # noqa: ASYNC110 - there is no event for this
                     await trio.sleep(0.05)
                 if self._queued is not None:
-                    yield self.logged(await self._queue(self._queued, words))
+                    yield self.logged(await self._end_queue(self._queued, words))
                 elif words[0] == b"PUBSUB":
                     for part in await self._pubsub(rest):
                         yield self.logged(part)
@@ -277,20 +285,28 @@ class RedisSession:
         return head + b"".join(pairs)
 
     # The pipelines of redis-py use MULTI and EXEC by default.
-    async def _queue(self, queued: list[Words], words: Words) -> bytes:
-        if words in ([b"EXEC"], [b"DISCARD"]):
-            self._queued = None
-            if self._queue_refused and words == [b"EXEC"]:
-                return error("nothing was published, because a command was refused", "EXECABORT")
-            return b"*%d\r\n" % len(queued) + await self._publish(queued) if words == [b"EXEC"] else OK
-        self._queued_bytes += sum(map(len, words)) + 200  # Python needs that much for the objects
-        if not _is_publish(words) or self._queued_bytes > COMMAND_BYTES_MAX:
-            raise RespError("nothing was published: only PUBLISH can follow MULTI, with 1 MiB in all")
-        if refused := self._refuse_posting(words[1]):
-            self._queue_refused = True
-            return refused
-        queued.append(words)
-        return b"+QUEUED\r\n"
+    def _queue(self, queued: list[Words], commands: list[Words]) -> bytes:
+        """Queue `PUBLISH` commands, and return their replies."""
+        self._queued_bytes += sum(map(len, chain.from_iterable(commands))) + _QUEUED_BYTES * len(commands)
+        if self._queued_bytes > COMMAND_BYTES_MAX:
+            raise RespError(_BAD_QUEUE)
+        queued += commands
+        channels = [channel for _, channel, _ in commands]
+        refusals = {channel: self._refuse_posting(channel) for channel in set(channels)}
+        if not any(refusals.values()):
+            return _QUEUED * len(commands)
+        self._queue_refused = True
+        return b"".join(self.logged(refusals[channel] or _QUEUED) for channel in channels)
+
+    async def _end_queue(self, queued: list[Words], words: Words) -> bytes:
+        if words not in ([b"EXEC"], [b"DISCARD"]):
+            raise RespError(_BAD_QUEUE)
+        self._queued = None
+        if words == [b"DISCARD"]:
+            return OK
+        if self._queue_refused:
+            return error("nothing was published, because a command was refused", "EXECABORT")
+        return b"*%d\r\n" % len(queued) + await self._publish(queued)
 
     async def _publish(self, commands: list[Words]) -> bytes:
         if not (self._may_post or self._grant.name):
@@ -299,11 +315,13 @@ class RedisSession:
         ttl_s = self._feeds.node.config.redis_ttl_s
         posts = [posted_of(channel, next(self._ids), text, ttl_s) for _, channel, text in commands]
         # A client that subscribes while the disk is written gets none of these, so it must not count.
-        before = await self._receivers({channel for _, channel, _ in commands})
+        channels = {channel for _, channel, _ in commands}
+        before = await self._receivers(channels)
         views = await self._publisher.post(posts)
         after = await self._receivers({channel for channel, count in before.items() if count})
+        counts = {channel: value(min(before[channel], after[channel])) for channel in channels}
         return b"".join(
-            self.logged(_error_of(view)) if view.code else value(min(before[channel], after[channel]))
+            self.logged(_error_of(view)) if view.code else counts[channel]
             for view, (_, channel, _) in zip(views, commands, strict=True)
         )
 
@@ -360,32 +378,34 @@ class RedisSession:
         return self._messages(self._subscriptions, self._feeds.node.store_statistics().seq)
 
     def _messages(self, subscriptions: Subscriptions, last_seq: int) -> tuple[int, Iterator[bytes]]:
-        size, end_s = 0, trio.current_time() + TURN_S
         # Each chunk costs a lookup per prefix, which pays off only if the chunk has more records than that.
         watched = subscriptions.watch.prefixes if subscriptions.watch else {}
         prefixes = tuple(watched) if len(watched) < min(last_seq - self._seq, CHUNK_RECORDS) else ()
         arrived = [each for each in self._chunks.after(self._seq, prefixes) if each[0] <= last_seq]
         if not arrived:  # the rest has expired, or is of other topics
             self._seq = last_seq
-        found: list[tuple[bytes, Value]] = []
+        found: list[tuple[bytes, Payload]] = []
         heads: dict[str, list[tuple[int, bytes]]] = {}  # A burst has few channels, so each is matched once.
-        reads_all, is_late = self._grant.reads_everything, False
-        for self._seq, record, prefix in arrived:
-            if record is None or not (reads_all or is_readable(record, self._grant.read)):
-                continue
-            if prefix not in heads:
-                heads[prefix] = [(n, push_head(h, self._protocol)) for n, h in subscriptions.heads(prefix)]
-                is_late = trio.current_time() > end_s  # Only pattern matching can be slow.
-            for after_seq, head in heads[prefix]:
-                if after_seq < self._seq:
-                    payload = self._chunks.payload(self._seq, record)
-                    found.append((head, payload))
-                    size += len(payload)
-            if is_late or size >= FEED_CHUNK_BYTES:
+        reads_all = self._grant.reads_everything
+        size, end_s = 0, trio.current_time() + TURN_S
+        for seq, record, prefix in arrived:
+            if record is not None and (reads_all or is_readable(record, self._grant.read)):
+                if prefix not in heads:
+                    if heads and trio.current_time() > end_s:  # Only pattern matching can be slow.
+                        break
+                    matching = subscriptions.heads(prefix)
+                    heads[prefix] = [(n, push_head(head, self._protocol)) for n, head in matching]
+                for after_seq, head in heads[prefix]:
+                    if after_seq < seq:
+                        payload = self._chunks.payload(seq, record)
+                        found.append((head, payload))
+                        size += payload.size
+            self._seq = seq
+            if size >= FEED_CHUNK_BYTES:
                 break
         if self.reader is not None:
             self.reader.count_sent(len(found))
-        return size, (head + value(payload) for head, payload in found)
+        return size, (head + payload.encoded() for head, payload in found)
 
     def _push(self, *items: Value | None) -> bytes:
         return push(items, self._protocol)

@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 
 from api import Access, Feeds
+from api.access.grant import Grant
 from api.apps.redis.channels import SubscriberCounts
 from api.apps.redis.chunks import ChunkReader
 from api.apps.redis.session import RedisSession
@@ -125,10 +126,29 @@ async def test_subscribers_share_a_chunk_only_while_it_is_true(monkeypatch):
     assert payloads(third) == [b"brief", b"wrong", b"later"]
     node.retract("a/2")
     assert "wrong" not in repr(vars(chunks))
-    assert fourth.messages()[0] == len("brief" + "later")
+    assert payloads(fourth) == [b"brief", b"later"]
     expired_ms = node.wall_ms() + 62_000
     monkeypatch.setattr(node, "wall_ms", lambda: expired_ms)
     assert payloads(fifth) == [b"later"]
+
+
+async def test_a_shared_chunk_shows_each_subscriber_only_what_it_may_read():
+    node = make_node()
+    feeds, chunks = Feeds(node), ChunkReader(node)
+    full, limited = [await subscriber(feeds, b"a", chunks=chunks) for _ in range(2)]
+    limited._use(Grant(name="limited", read=("a/1",)))
+    node.submit_many([PostedRecord("open", "a/1"), PostedRecord("secret", "a/2")])
+    assert payloads(full) == [b"open", b"secret"]
+    assert payloads(limited) == [b"open"]
+
+
+async def test_a_slow_machine_sends_the_burst_of_one_channel_in_one_turn(monkeypatch):
+    monkeypatch.setattr("api.apps.redis.session.TURN_S", -1)
+    node = make_node()
+    session = await subscriber(Feeds(node), b"a", b"b")
+    node.submit_many([PostedRecord(id, id) for id in ("a/1", "a/2", "a/3", "b/4", "a/5")])
+    assert [message.split()[-1] for message in session.messages()[1]] == [b"a/1", b"a/2", b"a/3"]
+    assert payloads(session) == [b"b/4", b"a/5"]
 
 
 @pytest.mark.parametrize(("setting", "life_s"), [("off", 86_400), ("5m", 300), ("24h", 86_400)])
