@@ -128,6 +128,7 @@ class FolderSender:
         self._outcome = SentFolder()
         self._tree = Tree()
         self._read: dict[str, tuple[Manifest, tuple[int, ...]]] = {}
+        self._hopeless: dict[str, NodeRefused] = {}  # files that no node can hold, which are not read
         self._known: dict[str, ReceivedRecord] = {}
         self._plans: dict[str, Result] = {}
         self._coming: list[str] = []
@@ -162,6 +163,8 @@ class FolderSender:
             self._check_room(node)
         try:
             self._upload_all(draw)
+            if self._hopeless:
+                raise next(iter(self._hopeless.values()))
             self._finish(draw)
         except BaseException as error:
             outcome.stop = error
@@ -223,14 +226,15 @@ class FolderSender:
         self._outcome.files.pop(name, None)
 
     def _hash_all(self, draw: OnFileProgress | None) -> None:
-        total = sum(found.size for found in self._tree.files.values())
+        files = {name: found for name, found in self._tree.files.items() if name not in self._hopeless}
+        total = sum(found.size for found in files.values())
         done = 0
 
         def move(progress: FileProgress) -> None:
             if draw is not None:
                 draw(FileProgress("read", min(done + progress.done, total), total))
 
-        for name, found in sorted(self._tree.files.items()):
+        for name, found in sorted(files.items()):
             try:
                 self._read[name] = self._hash(found, move)
             except (OSError, BadFile) as error:
@@ -299,12 +303,25 @@ class FolderSender:
             )
 
     def _check_largest(self, node: _NodeRoom | None) -> None:
-        """Refuse a folder with a file that can never fit. A file that cannot be read is only left out."""
-        files = sorted(self._tree.files.values(), key=lambda found: found.size, reverse=True)
-        largest = next((found.size for found in files if os.access(found.source, os.R_OK)), 0)
-        if node is not None and largest > node.files.bytes_max:
-            raise self._too_large(node, sum(found.size for found in files))
-        precheck(self._transfer(), largest)
+        """Find the files that can never fit, before any is read.
+
+        If the node's limit is known, the folder is refused, as `_check_room` would do later. Otherwise the
+        other files are sent first.
+        """
+        files = self._tree.files
+        for name, found in sorted(files.items(), key=lambda each: each[1].size, reverse=True):
+            if not os.access(found.source, os.R_OK):  # It is only left out.
+                continue
+            if node is not None and found.size > node.files.bytes_max:
+                raise self._too_large(node, sum(each.size for each in files.values()))
+            try:
+                precheck(self._transfer(), found.size)
+                return
+            except NodeRefused as refused:
+                if refused.code != "no-room":
+                    raise
+                self._hopeless[name] = refused
+                tell(f"warning: {plain(found.path)} is too large for the nodes; the other files are sent")
 
     def _check_room(self, node: _NodeRoom) -> None:
         """Refuse what cannot fit. The bytes in use prove nothing: they include uploads that will resume."""
@@ -330,7 +347,7 @@ class FolderSender:
                 self._outcome.files[name] = plan, file
             elif firsts.setdefault(self._read[name][0].sha256, name) != name:
                 copies.append(name)
-        self._coming = [self._tree.files[name].path for name in (*firsts.values(), *copies)]
+        self._coming = [self._tree.files[name].path for name in (*firsts.values(), *copies, *self._hopeless)]
         self._announce()
         self._upload([*firsts.values()], draw)
         self._upload(copies, None)  # by now the node holds their bytes

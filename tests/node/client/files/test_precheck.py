@@ -8,6 +8,7 @@ import pytest
 from cluster.tokens.entry import Entry, key_of, new_token
 from dayfly.cli.folders.sending import FolderSender, SendOptions
 from node.client import Client, NodeRefused
+from node.client.files.folders import read_folder
 from node.settings.tokens_file import format_line
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import answering
@@ -65,12 +66,23 @@ def test_a_wrong_token_is_refused_before_the_file_is_read(small, token):
     assert refused.value.status == 401
 
 
-@pytest.mark.parametrize("token", [FULL, POSTS_ONLY], ids=["full", "posts only"])
-def test_a_folder_with_such_a_file_is_refused_unread(small, tmp_path, token):
+def test_a_folder_with_such_a_file_is_refused_unread(small, tmp_path):
     (tmp_path / "a").write_bytes(b"a")
     (tmp_path / "b").write_bytes(bytes(MIB + 1))
     with pytest.raises(NodeRefused, match=r"no-room.*--files-max"):
-        FolderSender(Client(small, token=token), tmp_path, SendOptions(), None).send(stop_reading)
+        FolderSender(Client(small, token=FULL), tmp_path, SendOptions(), None).send(stop_reading)
+
+
+def test_a_token_that_cannot_see_the_limit_sends_the_other_files_of_the_folder(small, tmp_path):
+    for name, size in {"a": 1, "b": MIB + 1, "c": MIB + 2, "d": 2}.items():
+        (tmp_path / name).write_bytes(bytes(size))
+    moves = []
+    sender = FolderSender(Client(small, token=POSTS_ONLY), tmp_path, SendOptions(name="some"), None)
+    sent = sender.send(moves.append)
+    assert sorted(sent.files) == ["up/some/a", "up/some/d"]
+    assert (sent.stop.status, sent.stop.code) == (507, "no-room")
+    assert max(move.done for move in moves if move.step == "read") == 3
+    assert read_folder(Client(small, token=FULL), "up/some/").missing == ["b", "c"]
 
 
 def test_a_node_that_does_not_answer_yet_may_take_the_file(small):
