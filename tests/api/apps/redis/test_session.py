@@ -8,6 +8,7 @@ from api import Access, Feeds
 from api.access.grant import Grant
 from api.apps.redis.channels import SubscriberCounts
 from api.apps.redis.chunks import ChunkReader
+from api.apps.redis.resp import RespError
 from api.apps.redis.session import RedisSession
 from api.feeds import hub
 from cluster.protocol.codec import wire_record
@@ -140,6 +141,19 @@ async def test_a_shared_chunk_shows_each_subscriber_only_what_it_may_read():
     node.submit_many([PostedRecord("open", "a/1"), PostedRecord("secret", "a/2")])
     assert payloads(full) == [b"open", b"secret"]
     assert payloads(limited) == [b"open"]
+
+
+@pytest.mark.parametrize("last", [[b"PING"], [b"PUBLISH", b"a", bytes(600_000)]], ids=["other", "too large"])
+async def test_multi_publishes_all_or_nothing(last):
+    node = make_node()
+    session = RedisSession(Feeds(node), Access(), SubscriberCounts(), ChunkReader(node), "127.0.0.1")
+    two = [[b"MULTI"], [b"publish", b"a", b"1"], [b"PUBLISH", b"b", b"2" * 600_000]]
+    replies = [answer async for answer in session.answers([*two, [b"DISCARD"], *two, [b"EXEC"], *two])]
+    queued = b"+OK +QUEUED +QUEUED "
+    assert b"".join(replies).split() == (queued + b"+OK " + queued + b"*2 :0 :0 " + queued).split()
+    with pytest.raises(RespError, match="nothing was published"):
+        await ask(session, *last)
+    assert node.store_statistics().records == 2
 
 
 async def test_a_slow_machine_sends_the_burst_of_one_channel_in_one_turn(monkeypatch):
