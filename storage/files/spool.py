@@ -94,12 +94,15 @@ class Spool:
                 self._hashing = _HASHERS.submit(self._hasher.update, data)
         self.size += len(data)
 
-    def sync(self) -> None:
-        """Make all bytes survive a restart, if the upload has a note. An OSError is as in `append`."""
+    def sync(self, *, with_note: bool = True) -> None:
+        """Sync all bytes, if the upload has a note. An OSError is as in `append`.
+
+        A restart keeps them only if the note is saved too.
+        """
         if self._note is not None:
             self._end_sync()
             if self._noted != self.size:
-                self._syncing = _SYNCERS.submit(self._sync, self.size, with_note=True)
+                self._syncing = _SYNCERS.submit(self._sync, self.size, with_note=with_note)
                 self._end_sync()
 
     def _sync(self, size: int, *, with_note: bool) -> None:
@@ -131,7 +134,8 @@ class Spool:
             self.size = self._synced
             self._file_hasher = FileHasher()
             self._hashing = None
-            with suppress(OSError):  # Only releases up to 0.11.0 need this, because they trust the size.
+            # Releases up to 0.11.0 trust the size, and a target that reads along must not get these bytes.
+            with suppress(OSError):
                 os.truncate(self.folder / BYTES_NAME, self.size)
 
     def hash_more(self) -> bool:

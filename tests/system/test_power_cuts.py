@@ -129,13 +129,13 @@ def test_a_clean_stop_keeps_the_bytes_of_an_open_request(disk):
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("then_cut", [False, True])
-def test_an_upload_goes_back_to_its_synced_bytes_after_a_failed_sync(thin_disk, then_cut):
+@pytest.mark.parametrize(("stop", "then_cut"), [(2 * MIB, False), (2 * MIB, True), (len(DATA), False)])
+def test_an_upload_goes_back_to_its_synced_bytes_after_a_failed_sync(thin_disk, stop, then_cut):
     with node_on(thin_disk) as node:
         path = begin(node)
         assert patch(node, path, 0, 100_000) == 204
         with failing(thin_disk):
-            assert patch(node, path, 100_000, 2 * MIB) == 507
+            assert patch(node, path, 100_000, stop) == 507
         if then_cut:
             cut(node, thin_disk)
         assert resume(node, path) == 100_000

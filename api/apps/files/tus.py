@@ -269,6 +269,8 @@ class _Tus:
             if record := node.get(upload.published):  # the last request may have ended too early
                 await require_saved(node, record)
         elif upload.offset == upload.length:
+            # If this sync fails, the client can resume. A failure in `publish` deletes the whole upload.
+            await upload.sync(with_note=False)
             file, _, upload.details["warning"] = await self._receiver.publish(upload)
             if "wait" in upload.details:
                 wait = Wait(parse_nodes(upload.details["wait"]), float(upload.details["timeout_s"]))

@@ -7,6 +7,7 @@ import codecs
 import secrets
 from collections.abc import Callable, Generator, Iterable
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Self
 
@@ -178,14 +179,14 @@ class Upload:
     def _reserve(self, size: int) -> None:
         self._copies.grant(self.reservation, size)
 
-    async def sync(self) -> None:
+    async def sync(self, *, with_note: bool = True) -> None:
         """Make the offset of a resumable upload survive a restart, even in a cancelled task.
 
-        Raises FileError. The offset may then have gone back.
+        For `with_note`, see `Spool.sync`. Raises FileError. The offset may then have gone back.
         """
         if self.token in self._uploads.resumable and not self.published:
             with trio.CancelScope(shield=True), disk_errors():
-                await self._copies.on_disk(self._spool.sync)
+                await self._copies.on_disk(partial(self._spool.sync, with_note=with_note))
 
     def pause(self) -> None:
         """Release the space reserved for the rest, because the client may not return."""
