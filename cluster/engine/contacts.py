@@ -45,6 +45,7 @@ class Contact(Struct, frozen=True, gc=False):
             registry is. A comparison with a peer that only lacks this node's records does not count.
         sync_age_s: see `Peer.sync_age_s`.
         can_agree: neither store is full, and pings compare records.
+        has_backlog: its pushes arrive late, so newer ones may still wait in its outbox.
     """
 
     node_id: bytes
@@ -57,6 +58,7 @@ class Contact(Struct, frozen=True, gc=False):
     comparing: bool
     sync_age_s: float = 0.0
     can_agree: bool = True
+    has_backlog: bool = False
 
 
 class Contacts(Struct, frozen=True):
@@ -162,6 +164,7 @@ class ContactLog:
                 or node in self._registries_awaited,
                 sync_age_s=peer.sync_age_s(now.s),
                 can_agree=not reconciliation.cannot_agree(node) and reconciliation.has_window(peer),
+                has_backlog=_pushes_late(peer, now),
             )
             for node, peer in self._membership.peers.items()
         ]

@@ -11,10 +11,6 @@ from tests.sim.world import Violation
 # A backlog takes at most so long to cross its link, or to be read.
 BACKLOG_S_MAX = 90
 
-# The same for urgent records, of which `pi` sends a copy to each of two machines. If they hold up a report
-# for a minute, the comparison is given up (`FRUITLESS_S_MAX`), and a plan without a check fires falsely.
-URGENT_S_MAX = 20
-
 
 class Run:
     """The check `dead` must ring. The check `alive` reports once.
@@ -75,7 +71,6 @@ class Run:
         """Post as much as `pi` needs so many seconds for."""
         # Only urgent records are sent before a report.
         attributes = {"priority": "5"} if name != "hub" and self.rng.random() < 0.5 else {}
-        seconds = min(seconds, URGENT_S_MAX) if attributes else seconds
         self.house.burst(self.house[name], round(seconds * self.bytes_per_s / TEXT_BYTES), **attributes)
 
     def _report(self, name):

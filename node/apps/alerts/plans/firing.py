@@ -78,9 +78,12 @@ def agrees(peer: Contact, now: Now, waiting_since_s: float) -> bool:
     """Return whether the peer seems to hold no renewal that this node lacks.
 
     A pong alone does not show that, because it overtakes queued records. But its fingerprint then differs
-    from this node's, and the node waits for a comparison, or for `DIFFERENCE_S_MAX`.
+    from this node's, and the node waits for a comparison, or for `DIFFERENCE_S_MAX`. That limit does not
+    hold while the peer sends a backlog, because a comparison that waits behind it is given up after a minute.
     """
-    return peer.in_sync or peer.compared_s >= waiting_since_s or now.s >= waiting_since_s + DIFFERENCE_S_MAX
+    if peer.in_sync or peer.compared_s >= waiting_since_s:
+        return True
+    return now.s >= waiting_since_s + DIFFERENCE_S_MAX and not peer.has_backlog
 
 
 def needs_ping(peer: Contact, contacts: Contacts, now: Now, due_at: int | None) -> bool:
