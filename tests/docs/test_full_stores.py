@@ -129,6 +129,7 @@ def test_the_last_resort_spares_what_keeps_old_records_away(tmp_path):
         shop.post("a secret", id="junk/secret")
         shop.retract("junk/secret")
         shop.send(BytesIO(b"1"), id="junk/file")
+        shop.post("junk", id="junk/titled", attributes={"title": "Backends: vnd.dayfly.file"})
         shop.set("junk/door", "open")
         with shop.ask("DELETE", "/junk/door"):
             pass
