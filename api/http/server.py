@@ -13,7 +13,9 @@ docs/contributing/decisions/0004 says why this replaces hypercorn's own server.
 
 import socket
 import ssl
+from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
@@ -27,6 +29,7 @@ from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler
 from api.http.state import KeptConnections, ServerState
 from api.statistics import ServerStatistics
+from cluster.address import counted_address
 from cluster.links.transport import listening_socket
 from cluster.pacing import LogLimit
 from eventbus.log import Logger
@@ -35,8 +38,9 @@ from node.system import inherit_options, limit_unacknowledged, open_files_max
 # After a restart, all subscribers connect at once.
 BACKLOG: Final = 1024
 
-# In one pass of the event loop. Each needs a file descriptor, even if it is then refused.
-ACCEPTS_MAX: Final = 64
+# New connections in one pass of the event loop, which their TLS handshakes make long. Each needs a file
+# descriptor, even if it is then refused.
+STARTS_MAX: Final = 64
 
 # File descriptors for everything but HTTP, such as three connections to each of 64 peers.
 FILES_RESERVED: Final = 256
@@ -114,7 +118,7 @@ async def serve_until(
     """Accept clients until `shutdown` returns. Then close the idle ones, and let the others finish."""
     async with trio.open_nursery() as connections:
         async with trio.open_nursery() as accepting:
-            accepting.start_soon(accept_clients, listener, serve_one, connections)
+            accepting.start_soon(accept_clients, listener, serve_one, connections, state.spare_files)
             accepting.start_soon(state.retry_waiting)
             await shutdown()
             await state.context.terminated.set()  # from now on, each response closes its connection
@@ -136,11 +140,44 @@ def listen_for_clients(bind: str, limits: HttpLimits) -> socket.socket:
     return listener
 
 
+class _Accepted:
+    """Accepted connections that wait for their start. Addresses take turns.
+
+    In the listener's backlog, a single post would wait behind all connections of a large pool.
+    """
+
+    def __init__(self) -> None:
+        self._queues: OrderedDict[str, deque[socket.socket]] = OrderedDict()
+        self.count = 0
+
+    def accept_from(self, listener: socket.socket) -> None:
+        connection, peer = listener.accept()
+        address = counted_address(peer[0]) if peer else ""  # macOS names no peer that has gone already.
+        self._queues.setdefault(address, deque()).append(connection)
+        self.count += 1
+
+    def pop(self) -> socket.socket:
+        address, queue = self._queues.popitem(last=False)
+        connection = queue.popleft()
+        if queue:
+            self._queues[address] = queue
+        self.count -= 1
+        return connection
+
+    def close(self) -> None:
+        while self.count:
+            self.pop().close()
+
+
 # trio's `serve_listeners` accepts one connection in each pass of the event loop. On a busy node a pass is
 # long, so the last of many new clients would wait for most of a second.
 async def accept_clients(
-    listener: socket.socket, serve_one: Callable[[trio.SocketStream], Awaitable[None]], nursery: trio.Nursery
+    listener: socket.socket,
+    serve_one: Callable[[trio.SocketStream], Awaitable[None]],
+    nursery: trio.Nursery,
+    spare_files: Callable[[], int] = lambda: 0,
 ) -> None:
+    """Start `serve_one` for each client. `spare_files` returns how many more connections may be open."""
 
     async def serve_and_close(connection: socket.socket) -> None:
         inherit_options(listener, connection)
@@ -148,17 +185,24 @@ async def accept_clients(
             await serve_one(trio.SocketStream(wrapped))
 
     logged = LogLimit()
-    while True:
-        await trio.lowlevel.wait_readable(listener)
-        try:
-            for _ in range(ACCEPTS_MAX):
-                nursery.start_soon(serve_and_close, listener.accept()[0])
-        except (BlockingIOError, ConnectionError):
-            pass
-        except OSError as error:  # for example, too many files are open
-            if logged.allows(trio.current_time()):
-                _log.warning("cannot accept a client; trying again", reason=error.strerror)
-            await trio.sleep(0.1)
+    with closing(_Accepted()) as accepted:
+        while True:
+            if accepted.count:
+                await trio.lowlevel.checkpoint()
+            else:
+                await trio.lowlevel.wait_readable(listener)
+            accepted_max = max(STARTS_MAX, min(spare_files(), BACKLOG))
+            try:
+                while accepted.count < accepted_max:
+                    accepted.accept_from(listener)
+            except (BlockingIOError, ConnectionError):
+                pass
+            except OSError as error:  # for example, too many files are open
+                if logged.allows(trio.current_time()):
+                    _log.warning("cannot accept a client; trying again", reason=error.strerror)
+                await trio.sleep(0.1)
+            for _ in range(min(accepted.count, STARTS_MAX)):
+                nursery.start_soon(serve_and_close, accepted.pop())
 
 
 def _url(listener: socket.socket, is_https: bool) -> str:

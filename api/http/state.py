@@ -234,12 +234,15 @@ class ServerState:
             return []
         return [(b"dayfly-health", self._trouble().encode() or b"ok")]
 
+    def spare_files(self) -> int:
+        """Return how many more connections may have a file open."""
+        return self.limits.connections_max - self.statistics.connections_open - self.waiting_count
+
     @property
     def has_room_to_wait(self) -> bool:
         """Each connection that waits has a file open, and they must leave some to the others."""
-        counts, most = self.statistics, self.limits.connections_max
-        crowd = counts.connections_subscribed + self.waiting_count
-        return crowd < most * 3 // 4 and counts.connections_open + self.waiting_count < most
+        crowd = self.statistics.connections_subscribed + self.waiting_count
+        return crowd < self.limits.connections_max * 3 // 4 and self.spare_files() > 0
 
     async def wait_for_slot(self, address: str | None) -> None:
         """Wait while `full`, for at most `head_timeout_s`. The caller must check again."""

@@ -1,17 +1,38 @@
-"""A listener without file descriptors keeps trying, and does not fill the log."""
+"""A listener serves addresses in turn. Without file descriptors it keeps trying, and logs that rarely."""
 
 import errno
 import json
 import socket
 import subprocess
 import sys
+from contextlib import ExitStack
 
 import pytest
 import trio
 from structlog.testing import capture_logs
 
-from api.http.server import accept_clients
+from api.http.limits import HttpLimits
+from api.http.server import accept_clients, listen_for_clients
+from tests.api.rawhttp import eventually
 from tests.processes import ROOT
+
+
+@pytest.mark.parametrize(("spare_files", "position"), [(100, 1), (0, 21)])
+async def test_a_single_client_passes_a_pool_if_there_are_files_to_spare(monkeypatch, spare_files, position):
+    monkeypatch.setattr("api.http.server.STARTS_MAX", 1)
+    served = []
+
+    async def serve_one(stream):
+        served.append(stream.socket.getpeername()[0])
+
+    with listen_for_clients("127.0.0.1:0", HttpLimits()) as listener, ExitStack() as clients:
+        for source in ["127.0.0.1"] * 21 + ["127.0.0.2"]:
+            clients.enter_context(socket.create_connection(listener.getsockname(), 5, (source, 0)))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(accept_clients, listener, serve_one, nursery, lambda: spare_files)
+            await eventually(lambda: len(served) == 22)
+            nursery.cancel_scope.cancel()
+    assert served.index("127.0.0.2") == position
 
 
 class Exhausted(socket.socket):
