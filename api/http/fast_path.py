@@ -184,7 +184,7 @@ async def answer_small(
         address = sender.client(post.headers)
     CAME_PLAIN.set(sender.came_unencrypted(post.headers) if post.is_forwarded else sender.is_unencrypted)
     try:
-        if sender.is_trusted and (problem := await slot.acquire(address)):
+        if sender.is_trusted and (problem := await slot.acquire(address, post.prefer)):
             raise problem
         grant = state.access.admit(
             post.headers, post.method, post.path, address, now_s, is_websocket=False, query=post.query

@@ -220,7 +220,7 @@ class GuardedH11(H11Protocol):
         query = request.target.partition(b"?")[2]
         self._address = self._slot.sender.client(headers)
         CAME_PLAIN.set(self._slot.sender.came_unencrypted(headers))
-        grant = await self._slot.acquire(self._address) or state.access.admit(
+        grant = await self._slot.acquire(self._address, self._prefer) or state.access.admit(
             headers, method, path, self._address, now_s, is_websocket=is_socket, query=query
         )
         if isinstance(grant, Problem):

@@ -99,11 +99,11 @@ class ResponseReservation:
         """Yield how many seconds the reader may still wait before it is refused, and count it meanwhile.
 
         A reader that waits keeps its connection, so it counts like one that reads slowly. A client that
-        repeats requests does not wait, because it may have another node.
+        can fail over does not wait.
         """
         slot = CURRENT_SLOT.get()
         readers, now_s = slot.state.large_answers, trio.current_time()
-        if slot.repeats_requests or readers.refusal(self.address):
+        if slot.can_fail_over or readers.refusal(self.address):
             yield 0
             return
         self._wait_end_s = min(self._wait_end_s, now_s + slot.state.limits.upload_wait_s)

@@ -223,7 +223,9 @@ class ServerState:
         """Close a kept connection for a new one. `is_counted` tells which count against the limit."""
         unused_s = -math.inf if is_patient else trio.current_time() - IN_USE_S
         for slot, end in self.kept.items():
-            is_spare = slot.repeats_requests or slot.kept_s <= unused_s
+            # A proxy's next request may come from a client that does not repeat it.
+            will_repeat = slot.repeats_requests and slot.counted is not None
+            is_spare = will_repeat or slot.kept_s <= unused_s
             if is_spare and is_counted(slot) and end():
                 slot.close()
                 return
@@ -393,6 +395,7 @@ class ClientSlot:
         counted: the `counted_address` of the connection itself; None for a trusted proxy.
         expects_request: the current request only prepares the next, so the connection is not idle after it.
         repeats_requests: the client repeats a request if its connection closes, as the Python client does.
+        can_fail_over: the request has `Prefer: health`, so its client may have another node.
         is_leaving: the current answer has `Connection: close`, to free the slot.
         kept_s: when the connection last became idle.
     """
@@ -400,6 +403,7 @@ class ClientSlot:
     __slots__ = (
         "_has_answered",
         "_own",
+        "can_fail_over",
         "counted",
         "expects_request",
         "holder",
@@ -420,6 +424,7 @@ class ClientSlot:
         self.counted = None if self._own is None else counted_address(self._own)
         self.expects_request = False
         self.repeats_requests = False
+        self.can_fail_over = False
         self.is_leaving = False
         self.kept_s = 0.0
         self._has_answered = False
@@ -510,8 +515,9 @@ class ClientSlot:
             self.state.statistics.connections_subscribed -= 1
             self.subscriber = None
 
-    async def acquire(self, client: str) -> Problem | None:
+    async def acquire(self, client: str, prefer: bytes) -> Problem | None:
         """Begin a request. A refusal is a response, because a proxy turns a closed connection into 502."""
+        self.can_fail_over = b"health" in prefer
         if self.subscriber is not None and not self._resume_now():
             return Crowded("busy", "too many requests are in progress; try again soon", {"retry-after": "1"})
         if not self.sender.is_trusted:
@@ -521,7 +527,7 @@ class ClientSlot:
         # While it waits, the connection has no slot. Otherwise one client's requests could take them all.
         state.statistics.connections_open -= 1
         try:
-            if state.has_room_to_wait and not self.repeats_requests:
+            if state.has_room_to_wait and not self.can_fail_over:
                 state.waiting.released(TOTAL)
                 await state.wait_for_slot(client)
             is_refused = state.has_its_share(client)

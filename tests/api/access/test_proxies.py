@@ -128,7 +128,7 @@ def test_connections_count_against_the_client_of_the_open_request(node) -> None:
             each.request("POST", "/topic", None, stalls)
             assert each.sock.recv(100).startswith(b"HTTP/1.1 100")
         for method, path in (("GET", "/v1/node"), ("POST", "/v1/records")):
-            pool[64].request(method, path, b"x", {"x-forwarded-for": "192.0.5.1", "prefer": "health"})
+            pool[64].request(method, path, b"x", {"x-forwarded-for": "192.0.5.1", "Prefer": "health"})
             with pool[64].getresponse() as refusal:
                 assert (refusal.status, b"64 requests" in refusal.read()) == (429, True)
         pool[66].request("POST", "/v1/records", b"x", {"x-forwarded-for": "192.0.5.1"})

@@ -99,7 +99,7 @@ async def test_every_kind_of_large_answer_waits_for_room_unless_its_client_can_f
         ]
         waiting = [await it.get(*request) for request in requests]
         for request in requests:
-            refusal = await ask(it, *request, "prefer: health")
+            refusal = await ask(it, *request, "Prefer: health")
             assert (refusal.status, refusal.headers["connection"]) == (503, "close")
         await stalled.reset()
         for client in waiting:

@@ -3,11 +3,13 @@
 import os
 import subprocess
 from collections import Counter
+from ipaddress import ip_network
 from pathlib import Path
 
 import pytest
 import trio
 
+from api.access.rules import Access
 from api.http.limits import HttpLimits
 from api.http.state import ServerState
 from api.http.waiting import TOTAL
@@ -85,6 +87,18 @@ async def test_a_connection_in_use_does_not_yield_to_its_own_address_unannounced
         answer = await used.ask(GET)
         assert (answer.status, answer.headers["connection"]) == (200, "close")
         assert (await waiting.answer()).status == 200
+
+
+async def test_a_proxy_keeps_its_connection_although_the_last_client_repeats_requests(monkeypatch):
+    """The next request on that connection may be another client's post."""
+    monkeypatch.setattr("api.http.state.IN_USE_S", 3600)
+    access = Access(trusted_proxies=[ip_network("127.0.0.1")])
+    async with running(PlainApp(), HttpLimits(connections_max=1), access) as server:
+        proxy = await server.client()
+        await proxy.ask(GET[:-2] + b"prefer: health\r\n\r\n")
+        await server.client("127.0.0.2")
+        await eventually(lambda: server.statistics.connections_refused == 1)
+        assert (await proxy.ask(GET)).status == 200
 
 
 async def test_a_connection_that_was_never_used_yields(monkeypatch):
