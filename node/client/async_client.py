@@ -65,9 +65,9 @@ class AsyncClient:
         timeout_s: float | None = RESPONSE_TIMEOUT_S,
         signing_key_file: str | Path | None = None,
     ) -> None:
-        self._client = Client(
-            *nodes, user=user, token=token, ca=ca, timeout_s=timeout_s, signing_key_file=signing_key_file
-        )
+        # A user's test may replace `Client.__init__` with one that has only the arguments of 0.11.0.
+        signing: dict[str, Any] = {} if signing_key_file is None else {"signing_key_file": signing_key_file}
+        self._client = Client(*nodes, user=user, token=token, ca=ca, timeout_s=timeout_s, **signing)
 
     def close(self) -> None:
         """Close the kept connections. This never waits. See `Client.close`."""
