@@ -97,6 +97,7 @@ def test_a_type_checker_knows_the_public_names(installed: Installed, application
 
 
 @pytest.mark.heavy
+@pytest.mark.usefixtures("package_index")
 def test_it_works_beside_packages_with_the_names_of_ours(application: Path) -> None:
     """Dayfly works beside the packages `cluster` and `validator` from PyPI.
 
