@@ -8,7 +8,6 @@ resumable upload has a note with the number of its synced bytes, and a restart k
 """
 
 import os
-import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
@@ -24,9 +23,6 @@ _NOTE_NAME = "note"
 # A smaller piece is hashed faster than it is handed to another thread.
 _BACKGROUND_BYTES_MIN = 256 * 1024
 
-# A periodic sync saves the note only if that is older than this, because the note costs two more syncs.
-_NOTE_EVERY_S = 2.0
-
 _HASHERS = ThreadPoolExecutor(os.cpu_count(), "hash")
 _SYNCERS = ThreadPoolExecutor(thread_name_prefix="sync")
 
@@ -41,7 +37,6 @@ class Spool:
         self._synced = 0  # in bytes
         self._note: Callable[[int], bytes] | None = None
         self._noted: int | None = None  # the `_synced` in the saved note; None while that note is outdated
-        self._note_due_s = 0.0
 
     @property
     def _hasher(self) -> FileHasher:
@@ -54,7 +49,7 @@ class Spool:
         write_at(self.folder / BYTES_NAME, 0, b"")
 
     def save_note(self, note: Callable[[int], bytes]) -> None:
-        """Save what is needed to resume the upload after a restart, now and with later syncs.
+        """Save what is needed to resume the upload after a restart, now and with each later sync.
 
         `note` takes the number of synced bytes, and is called in any thread.
         """
@@ -85,8 +80,7 @@ class Spool:
         write_at(self.folder / BYTES_NAME, self.size, data)
         if self.size % FLUSH_BYTES + len(data) >= FLUSH_BYTES:
             self._end_sync()
-            is_due = time.monotonic() >= self._note_due_s
-            self._syncing = _SYNCERS.submit(self._sync, self.size + len(data), with_note=is_due)
+            self._syncing = _SYNCERS.submit(self._sync, self.size + len(data), with_note=True)
         if self._hasher.size == self.size:
             if len(data) < _BACKGROUND_BYTES_MIN:
                 self._hasher.update(data)
@@ -113,7 +107,6 @@ class Spool:
         if with_note and self._note is not None:
             replace_file(self.folder / _NOTE_NAME, self._note(size))
             self._noted = size
-            self._note_due_s = time.monotonic() + _NOTE_EVERY_S
 
     def _end_sync(self) -> None:
         """Wait for the latest sync. If it has failed, drop the doubtful bytes, and raise its OSError.

@@ -133,7 +133,6 @@ def note(synced):
 
 def test_the_note_of_an_upload_follows_the_syncs_in_the_background(tmp_path, monkeypatch):
     monkeypatch.setattr("storage.files.spool.FLUSH_BYTES", MIB)
-    monkeypatch.setattr("storage.files.spool._NOTE_EVERY_S", 0)
     spool = Spool(tmp_path / "upload")
     spool.create()
     spool.save_note(note)
