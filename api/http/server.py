@@ -35,12 +35,13 @@ from cluster.pacing import LogLimit
 from eventbus.log import Logger
 from node.system import inherit_options, limit_unacknowledged, open_files_max
 
-# After a restart, all subscribers connect at once.
-BACKLOG: Final = 1024
+# Large pools connect at once, as do subscribers after a restart. If the backlog overflows, the kernel drops
+# the first packet of any new connection, whose client then waits a second. Linux allows this many by default.
+BACKLOG: Final = 4096
 
 # New connections in one pass of the event loop, which their TLS handshakes make long. Each needs a file
 # descriptor, even if it is then refused.
-STARTS_MAX: Final = 64
+STARTS_MAX: Final = 32
 
 # File descriptors for everything but HTTP, such as three connections to each of 64 peers.
 FILES_RESERVED: Final = 256
