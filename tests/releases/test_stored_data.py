@@ -3,7 +3,6 @@
 import fcntl
 import json
 import os
-import subprocess
 import sys
 import tarfile
 import tempfile
@@ -15,9 +14,11 @@ import pytest
 
 from node.data.saved_registry import SavedRegistry
 from node.data.saved_tokens import SavedTokens
+from tests.dayfly.commands import ENVIRONMENT
+from tests.forked import Forked, run_forked
 from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
 from tests.releases import write_data
-from tests.releases.clock import SET_BACK
+from tests.releases.clock import SET_BACK, set_back
 from tests.releases.write_data import (
     DATA,
     HOME,
@@ -34,13 +35,27 @@ from tests.releases.write_data import (
 )
 
 
+class ForkedHome(Home):
+    """A home with a clock that is set back. Commands are forked, and the service is a new interpreter."""
+
+    def __init__(self, folder, back_ns):
+        super().__init__(folder, ROOT, (sys.executable, "-c", SET_BACK, str(back_ns)))
+        self.constants = set_back(back_ns)
+
+    def run(self, *arguments, code=0):
+        done = run_forked(
+            list(arguments), input=b"", cwd=ROOT, env=self.environment, timeout=120, constants=self.constants
+        )
+        assert done.returncode == code, done.stderr
+        return done.stdout.decode()
+
+
 def unpack(archive_path, noted, folder):
-    """Return the prefix for commands that run a minute after the release stopped."""
+    """Return how many nanoseconds ago it was a minute after the release stopped."""
     with tarfile.open(archive_path) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(folder)  # noqa: S202 - our own archive
-    back_ns = time.time_ns() - (noted["stopped_ms"] + 60_000) * 1_000_000
-    return (sys.executable, "-c", SET_BACK, str(back_ns))
+    return time.time_ns() - (noted["stopped_ms"] + 60_000) * 1_000_000
 
 
 @contextmanager
@@ -54,26 +69,31 @@ def own_ports(noted):
 @contextmanager
 def opened(release, noted, folder):
     """Yield a node on the data of a release, and an empty peer that it can find only through `peers.json`."""
-    prefix = unpack(DATA / f"{release}.tar.gz", noted, folder)
+    constants = set_back(unpack(DATA / f"{release}.tar.gz", noted, folder))
     with own_ports(noted), cluster() as c:
 
         def start(port, *more):
             options = ["--http", f"127.0.0.1:{port}", "--cluster", c.name, "--multicast", "off"]
             options += ["--encoders", "0", *write_data.key_options(folder), *more]
-            c.nodes.append(NodeProcess(options, port, prefix).start())
-            return c.nodes[-1].wait_ready()
+            node = NodeProcess(options, port, constants=constants, alone=lambda: len(c.nodes) == 1)
+            c.nodes.append(node)
+            return node.start().wait_ready()
 
         peer = start(free_port(), "--peer", noted["peer"])
         yield start(noted["port"], "--data-dir", str(folder / "data")), peer
 
 
 def first_of_the_resumed_watch(node, state):
-    command = [*node.prefix, sys.executable, "-m", "node", "watch", "--node", node.url, "--state", state]
-    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as watch:
+    words = ["watch", "--node", node.url, "--state", state]
+    reading, writing = os.pipe()
+    with open(reading, "rb") as output:
+        with open(writing, "wb") as stdout:
+            watch = Forked(words, env=ENVIRONMENT, stdout=stdout, stderr=sys.stderr, constants=node.constants)
         try:
-            return json.loads(watch.stdout.readline())["id"]
+            return json.loads(output.readline())["id"]
         finally:
             watch.kill()
+            watch.wait()
 
 
 def check_files(node, noted):
@@ -126,8 +146,8 @@ def test_the_data_of_a_release_opens_whole(release, tmp_path):
 @pytest.mark.heavy
 def test_the_home_of_a_release_opens_whole(release, tmp_path):
     noted = json.loads((HOMES / f"{release}.json").read_text())
-    prefix = unpack(HOMES / f"{release}.tar.gz", noted, tmp_path)
-    owner, client = Home(tmp_path / "node", ROOT, prefix), Home(tmp_path / "client", ROOT, prefix)
+    back_ns = unpack(HOMES / f"{release}.tar.gz", noted, tmp_path)
+    owner, client = ForkedHome(tmp_path / "node", back_ns), ForkedHome(tmp_path / "client", back_ns)
     settings, key_file = owner.folder / SETTINGS, owner.folder / KEY_FILE
     settings.write_text(settings.read_text().replace(HOME, str(owner.folder)))
     with own_ports(noted), owner.serving(noted["service"], noted["port"]) as node:
