@@ -188,8 +188,10 @@ def test_a_node_that_hangs_is_left(node: NodeProcess) -> None:
 
 
 @pytest.mark.heavy
-def test_a_file_is_sent_again_if_its_only_holder_dies() -> None:
+def test_a_file_is_sent_again_if_its_only_holder_dies(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first node dies after the upload, while the client waits for the others."""
+    # After the second upload, the client waits this long for the dead node. Retries keep their own limit.
+    monkeypatch.setattr("node.client.files.upload.STALL_S", 1.0)
     with cluster("--files", "all", "--file-rate", "500kB") as c:
         first, second = c.start(2)
 
