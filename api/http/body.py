@@ -38,7 +38,7 @@ from validator import RAW_BYTES_MAX
 # Must arrive within each `HttpLimits.upload_timeout_s`.
 UPLOAD_BYTES_MIN: Final = 64 * 1024
 
-# A larger body waits for its turn. This much from each connection fits beside `ServerState.large_bodies`.
+# A larger body waits for its turn.
 SMALL_BODY_BYTES_MAX: Final = 64 * 1024
 
 # Of a ping's body, this much of the end is read: what its view keeps, and room for a secret before that.
@@ -235,9 +235,11 @@ class LeanHTTP(TrioASGIHTTPConnection):
         size = length or RAW_BYTES_MAX
         if self._may_be_attachment():
             size = min(size, RAW_BYTES_MAX)  # The rest does not stay in memory.
-        await state.large_bodies.wait(address, state.limits.upload_wait_s, size)
+        # Batches on a slow link hold their turns for long, so a single record does not wait behind them.
+        queue = state.large_records if size <= RAW_BYTES_MAX else state.large_batches
+        await queue.wait(address, state.limits.upload_wait_s, size)
         with suppress(Problem):
-            self._turn.enter_context(state.large_bodies.one(address, size=size))
+            self._turn.enter_context(queue.one(address, size=size))
 
     def _leave_rest(self) -> bool:
         """Leave the rest of the body to the view, if it is one that asks `has_unread_body`."""

@@ -196,9 +196,9 @@ class ClientConnection:
 
     def _end_if_idle(self) -> bool:
         """End the connection to make room for another. Return False if a request has begun to arrive."""
-        if self._http.finished or not self._http.between_requests:
-            return False
-        if self._transport.socket.is_readable():
+        if self._http.finished:  # Unless it drains, it is about to end anyway.
+            return self._reading.cancel_called
+        if not self._http.between_requests or self._transport.socket.is_readable():
             return False
         self._http.finished = True  # A request that arrives now is not run, so its client can repeat it.
         self._reading.cancel()

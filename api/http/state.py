@@ -69,7 +69,8 @@ class ServerState:
         also_plain: whether a port with a certificate also takes clients without TLS.
         idle: the connections between two requests, which a shutdown closes.
         kept: servers that share `statistics` count their connections together, so they must share this too.
-        large_bodies: the queue in front of `reserve_body`. It has half of the memory for bodies.
+        large_records, large_batches: the queues in front of `reserve_body`, for bodies up to the size of a
+            record and above it. Together they leave an eighth of the memory to small bodies.
         large_answers: the answers above `SMALL_ANSWER_BYTES_MAX` that are being sent to readers, and the
             readers that wait for room.
         send_budget: the bytes of those answers.
@@ -107,7 +108,8 @@ class ServerState:
         self._began_waiting = Wakeup()
         most = limits.bodies_bytes_max
         self._bodies = Pool("bytes of requests in memory", most, share_of(most, limits.body_bytes_max))
-        self.large_bodies = BodySlots("bytes of large bodies", most // 2, share_of(most // 2))
+        self.large_records = BodySlots("bytes of large records", most * 3 // 8, share_of(most * 3 // 8))
+        self.large_batches = BodySlots("bytes of large batches", most // 2, share_of(most // 2))
         most = limits.websocket_bytes_max
         one = limits.websocket_message_bytes_max
         self.websocket_bytes = Pool("bytes of WebSocket messages", most, share_of(most, one))
@@ -190,21 +192,17 @@ class ServerState:
         may_stay = was_kept and address is not None
         return is_at(self._slots_taken, self._slots_max) and (not may_stay or self._has_many(address))
 
-    def make_room(self, address: str | None, *, is_patient: bool = False) -> str | None:
-        """At a limit, close the connection that has been idle longest. Then return what `full` does.
-
-        With `is_patient`, close only one whose client repeats requests.
-        """
+    def make_room(self, address: str | None, may_yield: Callable[["ClientSlot"], bool]) -> str | None:
+        """At a limit, close the longest idle connection that `may_yield`. Then return what `full` does."""
         if address and self.has_its_share(address):
             own = counted_address(address)
             self._close_longest_idle(
-                lambda slot: slot.counted == own and slot.subscriber is None and slot.state is self,
-                is_patient,
+                lambda slot: slot.counted == own and slot.subscriber is None and slot.state is self, may_yield
             )
         elif self.full(None) is not None:
-            self._close_longest_idle(lambda slot: slot.subscriber is None, is_patient)
+            self._close_longest_idle(lambda slot: slot.subscriber is None, may_yield)
         elif self.statistics.connections_open >= self.limits.connections_max:
-            self._close_longest_idle(lambda slot: True, is_patient)
+            self._close_longest_idle(lambda slot: True, may_yield)
         return self.full(address)
 
     def make_room_to_subscribe(self, client: str, total_max: int, per_address_max: int) -> None:
@@ -212,21 +210,18 @@ class ServerState:
         if self.subscribers_by_address.count(client) >= per_address_max:
             own = counted_address(client)
             self._close_longest_idle(
-                lambda slot: slot.subscriber is not None and counted_address(slot.subscriber) == own
+                lambda slot: slot.subscriber is not None and counted_address(slot.subscriber) == own,
+                _is_spare,
             )
         elif self.statistics.connections_subscribed >= total_max:
-            self._close_longest_idle(lambda slot: slot.subscriber is not None)
+            self._close_longest_idle(lambda slot: slot.subscriber is not None, _is_spare)
 
     def _close_longest_idle(
-        self, is_counted: Callable[["ClientSlot"], bool], is_patient: bool = False
+        self, is_counted: Callable[["ClientSlot"], bool], may_yield: Callable[["ClientSlot"], bool]
     ) -> None:
         """Close a kept connection for a new one. `is_counted` tells which count against the limit."""
-        unused_s = -math.inf if is_patient else trio.current_time() - IN_USE_S
         for slot, end in self.kept.items():
-            # A proxy's next request may come from a client that does not repeat it.
-            will_repeat = slot.repeats_requests and slot.counted is not None
-            is_spare = will_repeat or slot.kept_s <= unused_s
-            if is_spare and is_counted(slot) and end():
+            if is_counted(slot) and may_yield(slot) and end():
                 slot.close()
                 return
 
@@ -257,7 +252,9 @@ class ServerState:
             with trio.move_on_after(self.limits.head_timeout_s):
                 await self.waiting.wait(
                     address or TOTAL,
-                    lambda: self.make_room(address, is_patient=trio.current_time() < patient_until_s),
+                    lambda: self.make_room(
+                        address, _will_repeat if trio.current_time() < patient_until_s else _is_spare
+                    ),
                 )
         finally:
             self.waiting_count -= 1
@@ -433,9 +430,15 @@ class ClientSlot:
     async def open(self) -> bool:
         """Count the new connection until `close`. Return False if there is no slot for it."""
         state = self.state
-        if state.has_room_to_wait:
+        if state.limits.requests_max and state.has_room_to_wait:
             await state.wait_for_slot(self._own)
-        state.make_room(self._own)
+            state.make_room(self._own, _is_spare)
+        else:
+            # A refusal would surely fail this client's request, while its idle connection may be abandoned.
+            state.make_room(
+                self._own,
+                lambda slot: _is_spare(slot) or (slot.subscriber is None and slot.counted == self.counted),
+            )
         if state.add_connection(self.holder):
             return True
         state.log_refused_connection(self._own)
@@ -554,6 +557,15 @@ class ClientSlot:
         if self.sender.is_trusted and self.holder is not None:
             self.state.remove_client(self.holder)
             self.holder = None
+
+
+def _will_repeat(slot: ClientSlot) -> bool:
+    # A proxy's next request may come from a client that does not repeat it.
+    return slot.repeats_requests and slot.counted is not None
+
+
+def _is_spare(slot: ClientSlot) -> bool:
+    return _will_repeat(slot) or slot.kept_s <= trio.current_time() - IN_USE_S
 
 
 def _is_near(count: int, limit: int) -> bool:

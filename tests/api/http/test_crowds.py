@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from api.access.rules import Access
-from api.http.limits import HttpLimits
+from api.http.limits import MIB, HttpLimits
 from api.http.state import ServerState
 from api.http.waiting import TOTAL
 from api.statistics import ServerStatistics
@@ -89,6 +89,15 @@ async def test_a_connection_in_use_does_not_yield_to_its_own_address_unannounced
         assert (await waiting.answer()).status == 200
 
 
+async def test_a_client_that_never_closes_is_served_where_no_connection_can_wait(monkeypatch):
+    monkeypatch.setattr("api.http.state.IN_USE_S", 3600)
+    async with live(HttpLimits(connections_max=4, requests_max=4)) as it:
+        bystander = await it.server.client("127.0.0.2")
+        await bystander.ask(POST)
+        assert [(await (await it.server.client()).ask(POST)).status for _ in range(10)] == [201] * 10
+        assert (await bystander.ask(POST)).status == 201
+
+
 async def test_a_proxy_keeps_its_connection_although_the_last_client_repeats_requests(monkeypatch):
     """The next request on that connection may be another client's post."""
     monkeypatch.setattr("api.http.state.IN_USE_S", 3600)
@@ -113,7 +122,7 @@ async def test_a_connection_that_was_never_used_yields(monkeypatch):
 
 async def test_large_bodies_wait_instead_of_filling_the_memory_with_their_first_halves():
     request = rawhttp.post(b"x" * 200_000, "/v1/records")
-    async with live(HttpLimits(body_bytes_max=200_000, bodies_bytes_max=1_200_000)) as it:
+    async with live(HttpLimits(body_bytes_max=200_000, bodies_bytes_max=1_600_000)) as it:
         statuses, rest_may_follow = Counter(), trio.Event()
 
         async def send(client):
@@ -128,6 +137,15 @@ async def test_large_bodies_wait_instead_of_filling_the_memory_with_their_first_
             assert (await (await it.server.client()).ask(POST)).status == 201
             rest_may_follow.set()
         assert statuses == {201: 10}
+
+
+async def test_a_large_record_does_not_wait_behind_the_slow_batches_of_its_address():
+    batch = rawhttp.post(b"\n" * 8 * MIB, "/v1/records", b"Content-Type: application/x-ndjson")
+    async with live(HttpLimits(upload_wait_s=3600, body_timeout_s=3600)) as it:
+        for _ in range(3):
+            await (await it.server.client()).say(batch[:100_000])
+        await eventually(lambda: it.server.statistics.body_bytes > 3 * 99_000)
+        assert (await (await it.server.client()).ask(rawhttp.post(b"x" * MIB, "/v1/records"))).status == 201
 
 
 @pytest.mark.heavy

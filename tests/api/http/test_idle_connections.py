@@ -15,7 +15,8 @@ from tests.api.small_apps import PlainApp
 @pytest.mark.parametrize("limit", ["connections_max", "connections_per_address_max", "requests_max"])
 @pytest.mark.also_https
 async def test_the_longest_idle_connection_is_closed(limit, monkeypatch):
-    monkeypatch.setattr("api.http.state.IN_USE_S", 0)
+    if limit == "requests_max":  # Here the new connection can wait, so a used one does not yield at once.
+        monkeypatch.setattr("api.http.state.IN_USE_S", 0)
     async with running(PlainApp(), HttpLimits(**{limit: 3})) as server:
         begun, recent, longest = [await server.client() for _ in range(3)]
         for client in (begun, recent, longest, recent):
@@ -29,8 +30,7 @@ async def test_the_longest_idle_connection_is_closed(limit, monkeypatch):
 
 
 @pytest.mark.also_https
-async def test_an_address_at_its_limit_closes_only_its_own(monkeypatch):
-    monkeypatch.setattr("api.http.state.IN_USE_S", 0)
+async def test_an_address_at_its_limit_closes_only_its_own():
     async with running(PlainApp(), HttpLimits(connections_per_address_max=1)) as server:
         other, own = await server.client("127.0.0.2"), await server.client()
         await other.ask(GET)
@@ -55,7 +55,9 @@ async def test_another_address_displaces_no_publisher_at_work(monkeypatch):
 
 async def test_a_waiting_connection_gets_the_place_of_one_that_becomes_idle(monkeypatch):
     monkeypatch.setattr("api.http.state.SLOT_RETRY_S", 3600)
-    async with running(PlainApp(), HttpLimits(requests_max=1)) as server:
+    monkeypatch.setattr("api.http.state.PATIENCE_S", 0)
+    monkeypatch.setattr("api.http.state.IN_USE_S", 0)
+    async with running(PlainApp(), HttpLimits(requests_max=1, head_timeout_s=3600)) as server:
         busy = await server.client()
         await busy.ask(GET + GET[:5])
         waiting = await server.client()
