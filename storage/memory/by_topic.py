@@ -134,7 +134,7 @@ class TopicIndex:
             code = hash(topic) & _CODE_MASK
             if "/" in rest:
                 subtag = _subtag(record.id)
-            elif "/" in record.label:
+            elif "series: " in record.label and "/" in record.label:
                 # Readers also look for values by name, and a name can have more slashes than its id.
                 subtag = _subtag(name_of(record))
             else:
