@@ -36,6 +36,7 @@ from storage.journal.loss import Loss
 from storage.journal.named_files import NamedFiles
 from storage.sums import TIME_BYTES
 from validator import Record
+from validator.manifest import FILE_TYPE
 
 # The group commit interval. A transaction costs 150 µs of CPU besides the sync (measured). After a quiet
 # time, the next record is written at once.
@@ -174,7 +175,8 @@ class JournalWriter:
                 if record.label:
                     self._ended.pop(key, None)
                     self._queued_extended.add(key)
-                    self._files.add(key, record)
+                    if FILE_TYPE in record.label:  # This spares most records two calls.
+                        self._files.add(key, record)
                 elif not record.raw:  # a tombstone, whose text may be among the expired rows
                     self._ended_s = 0.0
                 # If the clock was set back, this record has not expired after all.
@@ -401,7 +403,7 @@ class JournalWriter:
         self._queued_extended.discard(key)
         if record is None:
             self._files.discard(key)
-        else:
+        elif FILE_TYPE in record.label:
             self._files.add(key, record)
 
     def _empty_log(self) -> None:

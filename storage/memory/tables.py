@@ -266,11 +266,11 @@ class Tables:
                 has_topics = True
             if type(record) is ExtendedRecord:
                 self.extended += 1
-                if record.is_tombstone:
-                    self.tombstones += 1
                 for kind in _kinds(record):
                     subtag = 0
-                    if kind == "series":
+                    if kind == "tombstone":
+                        self.tombstones += 1
+                    elif kind == "series":
                         subtag = name_subtag(name_of(record))
                         if ending_of(record):
                             self._endings.append(seq)

@@ -293,7 +293,7 @@ class Values(Application, AdmissionHooks):
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
             if type(event) is RecordStored:
-                if event.record.label:
+                if "series: " in event.record.label:  # This spares other records three calls.
                     self._add(event.seq, event.record)
             elif type(event) is RecordExpired:
                 if event.record.label:
