@@ -71,4 +71,5 @@ __all__ = [
 def default_chain(ttl_ms: int, signature: SignatureValidator | None = None) -> ValidatorChain:
     """Return the checks that every node runs: size, time and signature (MD5 unless given)."""
     signature = signature or Md5Signature()
-    return ValidatorChain((SizeLimits(), TimeWindow(ttl_ms=ttl_ms), signature), signature.sign)
+    limits = SizeLimits(), TimeWindow(ttl_ms=ttl_ms)
+    return ValidatorChain((*limits, signature), signature.sign, after_signing=ValidatorChain(limits))

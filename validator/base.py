@@ -76,15 +76,25 @@ class SignatureValidator(Validator, Protocol):
     """
 
     def sign(self, id: str, raw: str, label: str = "") -> str | Verdict:
-        """Return the signature of a record, as `Signer` describes."""
+        """Return the signature of a record, as `Signer` describes. `check` must accept it."""
         ...
 
 
 class ValidatorChain:
-    """Runs validators in order, and stops at the first that does not accept."""
+    """Runs validators in order, and stops at the first that does not accept.
 
-    def __init__(self, validators: Sequence[Validator], sign: Signer = cannot_sign) -> None:
+    Attributes:
+        after_signing: the chain for records whose signatures `sign` has just made. By default it is this one.
+    """
+
+    def __init__(
+        self,
+        validators: Sequence[Validator],
+        sign: Signer = cannot_sign,
+        after_signing: "ValidatorChain | None" = None,
+    ) -> None:
         self.sign = sign
+        self.after_signing = after_signing or self
         self._validators = tuple(validators)  # the fastest should come first
         self._checks = tuple(v.check for v in validators)
         self._all_pass = tuple(v.all_pass for v in validators if isinstance(v, ManyValidator))

@@ -336,7 +336,10 @@ class Admission:
     ) -> list[Record | Submission]:
         made = self._make(posts, stamps, wall_ms)
         records = [record for record in made if isinstance(record, Record)]
-        verdicts = self._chain.check_many(records, wall_ms)
+        # To verify a signature that this node has just made would only compute it again.
+        is_signed_here = all(posted.signature is None for posted in posts)
+        chain = self._chain.after_signing if is_signed_here else self._chain
+        verdicts = chain.check_many(records, wall_ms)
         if self._custom.names:
             verdicts = _check_accepted(self._custom.check_posted, records, verdicts, wall_ms)
         if not self._store.trouble and verdicts.count(ACCEPT) == len(posts):

@@ -33,6 +33,21 @@ def test_a_new_record_is_stored_stamped_and_published_once() -> None:
     assert admission.admission.totals["accepted"] == 1
 
 
+@pytest.mark.parametrize("wrong", ["", "0" * 32])
+def test_a_wrong_signature_is_refused_among_posts_that_the_node_signs(wrong: str) -> None:
+    posts = [PostedRecord("one", "a"), PostedRecord("two", "b", wrong), PostedRecord("three", "c")]
+    results = [each.result for each in Replica().admission.submit_many(posts, T0)]
+    assert results == [PostResult.STORED, PostResult.REFUSED, PostResult.STORED]
+
+
+def test_posts_that_the_node_signs_are_checked_for_all_else() -> None:
+    good, bad = Replica().admission.submit_many([PostedRecord("one", "a"), PostedRecord("two", "b\t")], T0)
+    assert good.record is not None
+    assert default_chain(TTL_MS).check(good.record, T0) is ACCEPT
+    assert bad.verdict is not None
+    assert bad.verdict.code == "bad-id"
+
+
 def test_the_same_again_exists_and_keeps_its_time() -> None:
     """A client may safely repeat a post.
 
