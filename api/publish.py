@@ -172,7 +172,7 @@ async def publish_batch(
             receipts = _store(node, posts, grant)
             records = [record for _, record in receipts if record is not None]
             stored += records
-            if pending or waiter is not None or node.commit_number(records):
+            if pending or waiter is not None or _any_unsaved(node, records):
                 pending.append(receipts)
             else:
                 finished.append(finish(receipts))
@@ -377,6 +377,11 @@ def _store(node: Core, sent: Sequence[Post], grant: Grant | None) -> list[Receip
             continue
         receipts.append(_receipt_or_refusal(node, next(following), posted.id or "", grant))
     return receipts
+
+
+def _any_unsaved(node: Core, records: Sequence[Record]) -> bool:
+    # If any is unsaved, the last one nearly always is, and then the others need no lookup.
+    return bool(node.commit_number(records[-1:]) or node.commit_number(records))
 
 
 def _receipt_or_refusal(node: Core, submission: Submission, id: str, grant: Grant | None) -> Receipt:
