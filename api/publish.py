@@ -88,7 +88,8 @@ def permitted(node: Core, posted: PostedRecord, grant: Grant | None = None) -> P
     grant.require_post(id)
     if attributes := posted.attributes:
         # Under a prefix such as `up*`, the attribute can name any series, and replace its value and plan.
-        grant.require_post(name_in(id, attributes.get("series", "")))
+        if series := attributes.get("series"):
+            grant.require_post(name_in(id, series))
         # A manifest yields the bytes of any file with its hash, and can have them encoded.
         if attributes.get("type") == FILE_TYPE and not (grant.reads_everything and grant.encode):
             raise grant.refusal("post a file's manifest, only upload its bytes")

@@ -64,7 +64,7 @@ class Record(msgspec.Struct, frozen=True, gc=False):
             return Record(id, raw, signature, canonical[:8] + sha256(canonical).digest())
         digest = sha256(canonical + label.encode()).digest()
         own_ms = label_ttl_ms(label)
-        cut_ms = 0 if own_ms is None else min(max(ttl_ms - own_ms, 0), time_stamp)
+        cut_ms = 0 if own_ms is None or own_ms >= ttl_ms else min(ttl_ms - own_ms, time_stamp)
         return ExtendedRecord(id, raw, signature, _TIME.pack(time_stamp - cut_ms) + digest, label, cut_ms)
 
     @property
