@@ -1,6 +1,6 @@
 """Convert between the messages of Redis and records, and tell which records are too old to be messages."""
 
-from base64 import b64decode, b64encode
+from binascii import a2b_base64, b2a_base64
 from typing import Final
 
 from api.errors import Problem
@@ -32,13 +32,15 @@ def posted_of(channel: bytes, id: str, payload: bytes, ttl_s: int | None) -> Pos
     if len(payload) > BINARY_BYTES_MAX:
         most = f"at most {BINARY_BYTES_MAX} are allowed"
         return Problem("too-large", f"the binary message has {len(payload)} bytes; {most}")
-    return PostedRecord(b64encode(payload).decode(), id, attributes={"type": REDIS_BINARY}, ttl=ttl_s)
+    raw = b2a_base64(payload, newline=False).decode()
+    return PostedRecord(raw, id, attributes={"type": REDIS_BINARY}, ttl=ttl_s)
 
 
 def payload_of(record: Record) -> bytes | str:
     """Return what a subscriber gets: the bytes that were published, or else the record's text."""
+    is_binary = _BINARY_LINE in f"\n{record.label}"
     try:
-        return b64decode(record.raw, validate=True) if _BINARY_LINE in f"\n{record.label}" else record.raw
+        return a2b_base64(record.raw, strict_mode=True) if is_binary else record.raw
     except ValueError:  # A client of HTTP can give any text this type.
         return record.raw
 
