@@ -58,7 +58,7 @@ EXCUSED = [
     # An index's paths and ids must fit its prefix and each other.
     ("PUT /v1/folders", 400, "the index is refused: (?!Expected|Object|JSON)"),
     # JSON Schema counts 2.0 as an integer, and the node does not.
-    ("PUT /v1/folders", 400, "Expected `int[^`]*`, got `float`"),
+    (r"PUT /v1/folders|\S+ /$", 400, "Expected `int[^`]*`, got `float`"),
     # schemathesis makes no WebSocket handshake.
     ("GET /(websocket|v1/ws)", 426, ""),
     ("GET /{topic}/ws", 400, '"code":40016'),
