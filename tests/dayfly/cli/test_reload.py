@@ -6,6 +6,7 @@ import subprocess
 
 import msgspec
 import pytest
+from cryptography import x509
 
 from dayfly.cli.doctor.certificate import certificate_findings
 from dayfly.running.local import (
@@ -181,6 +182,16 @@ def test_reload_serves_a_new_certificate_and_keeps_the_old_one_if_the_new_one_is
         assert fingerprint in str(ask_as_admin(local, "GET", "/v1/phone", dict))
 
 
+def is_parsed(der):
+    """Ask the installed `cryptography`, because version 48 still tolerates the NULL parameters."""
+    try:
+        x509.load_der_x509_certificate(der)
+    except (ValueError, x509.InvalidVersion):
+        return False
+    return True
+
+
+@pytest.mark.filterwarnings("ignore:The parsed certificate contains a NULL parameter")
 def test_reload_serves_a_malformed_certificate_as_a_start_does(tmp_path, reload):
     def served():
         return ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate(("127.0.0.1", node.port)))
@@ -196,13 +207,13 @@ def test_reload_serves_a_malformed_certificate_as_a_start_does(tmp_path, reload)
             der = make_malformed_certificate(tmp_path, fault)
             done = reload()
             assert (done.code, served()) == (0, der), done.err
-            has_dates = fault in ("an X.400 address", "a bit string as its name")
+            has_dates = is_parsed(der)
             assert ("cannot read its dates" not in done.out) == has_dates
             assert (read_expiry(der) is not None) == has_dates  # The node's health check calls this.
             (local,) = running_nodes()
             assert ask_as_admin(local, "GET", "/v1/phone", dict)["codes"]
             (finding,) = certificate_findings(der, [], wall_ms=0)
-            is_checked = fault == "a bit string as its name"
+            is_checked = has_dates and fault != "an X.400 address"
             assert ("is not valid before" if is_checked else "could not be checked") in finding.found
 
 
