@@ -235,7 +235,7 @@ class LeanHTTP(TrioASGIHTTPConnection):
         size = length or RAW_BYTES_MAX
         if self._may_be_attachment():
             size = min(size, RAW_BYTES_MAX)  # The rest does not stay in memory.
-        # Batches on a slow link hold their turns for long, so a single record does not wait behind them.
+        # Batches on a slow link hold their turns for long, so a smaller body does not wait behind them.
         queue = state.large_records if size <= RAW_BYTES_MAX else state.large_batches
         await queue.wait(address, state.limits.upload_wait_s, size)
         with suppress(Problem):

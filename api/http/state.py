@@ -434,15 +434,20 @@ class ClientSlot:
             await state.wait_for_slot(self._own)
             state.make_room(self._own, _is_spare)
         else:
-            # A refusal would surely fail this client's request, while its idle connection may be abandoned.
-            state.make_room(
-                self._own,
-                lambda slot: _is_spare(slot) or (slot.subscriber is None and slot.counted == self.counted),
-            )
+            state.make_room(self._own, self._displaces)
         if state.add_connection(self.holder):
             return True
         state.log_refused_connection(self._own)
         return False
+
+    def _displaces(self, idle: "ClientSlot") -> bool:
+        """Return whether an idle connection yields to this new one, which cannot wait.
+
+        A refusal would surely fail the client's request, while its idle connection may be abandoned. But if
+        the address is above its share, one close would not admit the new connection.
+        """
+        is_own = idle.subscriber is None and idle.counted == self.counted
+        return _is_spare(idle) or (is_own and not self.state.has_its_share(self._own, operator.gt))
 
     def keep(self, end: Callable[[], bool], now_s: float) -> None:
         """Offer the slot of this idle connection to new ones. For `end`, see `ServerState.kept`."""

@@ -98,6 +98,21 @@ async def test_a_client_that_never_closes_is_served_where_no_connection_can_wait
         assert (await bystander.ask(POST)).status == 201
 
 
+async def test_a_connection_in_use_stays_if_its_place_would_not_admit_the_new_one(monkeypatch):
+    monkeypatch.setattr("api.http.state.IN_USE_S", 3600)
+    limits = HttpLimits(connections_max=6, requests_max=6, connections_per_address_max=1)
+    async with running(PlainApp(), limits) as server:
+        pool = [await server.client() for _ in range(3)]
+        for client in pool:
+            await client.ask(GET)
+        for number in range(1, 4):
+            await server.client(f"127.0.1.{number}")
+        await eventually(lambda: server.statistics.connections_open == 6)
+        await server.client()
+        await eventually(lambda: server.statistics.connections_refused == 1)
+        assert [(await client.ask(GET)).status for client in pool] == [200] * 3
+
+
 async def test_a_proxy_keeps_its_connection_although_the_last_client_repeats_requests(monkeypatch):
     """The next request on that connection may be another client's post."""
     monkeypatch.setattr("api.http.state.IN_USE_S", 3600)
