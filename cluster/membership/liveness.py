@@ -75,9 +75,10 @@ class Liveness:
 
     def partial_size(self, now_s: float) -> int:
         """Return how many nodes run, with partial views. A peer's estimate counts until the list is whole."""
+        size = self.members.size(self._peers)
         if now_s < self._large_s + SIZE_HINT_S and not self._has_whole_list:
-            return self._hyparview.size
-        return self.members.size(self._peers)
+            return max(size, self._hyparview.size)  # The estimate can be a second older than the list.
+        return size
 
     def got_whole_list(self) -> None:
         """Note that a peer has sent its complete member list."""

@@ -108,7 +108,10 @@ def test_a_restarted_node_does_not_wait_for_nodes_that_have_stopped(stopped_befo
     assert cluster.receipt(host, number) == (8 - stopped_before, 8 - stopped_before)
 
 
-@pytest.mark.parametrize("seed", seeds(4, quick=0))
+# In seed 1100000001, a node lists a newcomer while it still goes by an estimate of the cluster's size.
+@pytest.mark.parametrize(
+    "seed", [*seeds(4, quick=0), pytest.param(1100000001, id="estimate", marks=pytest.mark.heavy)]
+)
 def test_no_receipt_omits_a_connected_node_during_a_mass_restart(seed):
     cluster = Cluster(seed, 14)
     world = cluster.world
