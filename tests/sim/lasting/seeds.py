@@ -15,6 +15,10 @@ SCHEDULES = {"jobs/a": every(12, 20), "jobs/b": every(27), "sensor": every(17, 2
 PAUSES_S = (14, 34, 59, 100_004)
 ACTIONS = {"wait": 30, "report": 12, "fail": 1, "pause": 1.5, "resume": 1.5, "retract": 0.7, "delete": 1}
 
+# The clients' last step falls on the end of the faults, and a blackout may follow. A simulated disk saves at
+# once, so without this pause it would have a value but not its report, which the next tick stores.
+COMMIT_S = 0.002
+
 # From a reboot to longer than any plan is kept. The TTL is 600 s.
 OUTAGES_S = (5, 200, 450, 700, 2_000, 6_000)
 
@@ -41,7 +45,7 @@ class Run(seeds.Run):
         cluster = self.cluster
         self._after(0, self._clients)
         self._after(REACHED_S, self._strike)
-        cluster.run(self._end_s - self.world.now_s)
+        cluster.run(self._end_s + COMMIT_S - self.world.now_s)
         cluster.heal()
         for host in self.world.living():
             cluster.resume(host)

@@ -9,8 +9,9 @@ SEEDS = seeds(20, quick=3)
 
 
 # In seed 63, a value is reported just after a suspend and just before a power cut.
+# In seed 1100000008, a node without links takes a value just before a blackout that outlasts the TTL.
 @pytest.mark.heavy
-@pytest.mark.parametrize("seed", [*SEEDS, pytest.param(63, marks=pytest.mark.heavy, id="woken")])
+@pytest.mark.parametrize("seed", [*SEEDS, pytest.param(63, id="woken"), pytest.param(1100000008, id="alone")])
 def test_no_alarm_is_lost_and_no_report_undoes_a_pause_or_a_retraction(seed):
     Run(seed).run()
 
