@@ -50,7 +50,7 @@ class RunningNode:
         return self._addresses.result()[1]
 
     def stop(self) -> None:
-        """Ask the node to stop, and return at once. Any thread or signal handler may call this."""
+        """Ask the node to stop, and return immediately. Any thread or signal handler may call this."""
         if self._is_forked():
             return
         with suppress(InvalidStateError):  # It was asked before.

@@ -164,7 +164,7 @@ class Bridge:
             await self._client.post(record.raw, id=record.id, ttl=ttl)
 
     async def send_new(self) -> None:
-        """Send each new record of Dayfly at once."""
+        """Send each new record of Dayfly immediately."""
         with self._client.watch() as records:
             async for record in records:
                 await self._send(record)

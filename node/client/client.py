@@ -384,7 +384,7 @@ class Client(BaseClient):
             remind: the time between reminders while it is late (1d), or `off`.
             values: count each value of `name` as a report.
             raw: the text of the alarm; None for one that has `name` and the schedule.
-            failure: post this text, of a few KiB at most, at once, even if the alarm is refused.
+            failure: post this text, of a few KiB at most, immediately, even if the alarm is refused.
             attributes, ttl: of the alarm and the failure, as for `post`.
             failures: post only the failure that makes this many in a row, from 1 to 30, and then remind.
             keep_output: keep the last 1,000 bytes of a failure with the check, until the next failure.

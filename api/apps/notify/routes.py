@@ -10,7 +10,7 @@ from quart import Blueprint, Response
 from api.access.grant import Need, current_grant, needs
 from api.access.policy import NOTIFY_PATH
 from api.apps.notify.adding import add_rule, end_heartbeat, rules_named, wait_until
-from api.apps.notify.ill_machines import ill_machine_warnings
+from api.apps.notify.peer_warnings import peer_warnings
 from api.apps.notify.views import rule_views, shown_to, warnings
 from api.away import away_among
 from api.errors import Problem
@@ -88,7 +88,7 @@ def make_blueprint(node: Node) -> Blueprint:
             found = replace(found, unsent=unsent)
         node.health.update(node.wall_ms())
         found = replace(found, tokens=_warnings_of(node, TOKEN), files=_warnings_of(node, FILES))
-        found = replace(found, machines=ill_machine_warnings(node, node.cluster.status().peers) or UNSET)
+        found = replace(found, machines=peer_warnings(node, node.cluster.status().peers) or UNSET)
         return json_response(found, _HEADERS)
 
     return routes

@@ -9,7 +9,7 @@ from hashlib import sha256
 from typing import Final, NamedTuple
 
 from api.access.grant import Grant, Prefixes
-from api.apps.notify.ill_machines import ill_machine_warnings
+from api.apps.notify.peer_warnings import peer_warnings
 from api.apps.notify.views import is_starting, rule_views, shown_to, warnings
 from cluster.registry.machines import ABSENCE, NOTICE
 from cluster.registry.table import read_value
@@ -133,7 +133,7 @@ class Board:
         now = node.now()
         found += clock_warnings(node.cluster.clock_disputes.disputing_members(now))
         found += backlog_warnings(store.records, cluster.peers, node.cluster.contacts(now).peers)
-        found += ill_machine_warnings(node, cluster.peers)
+        found += peer_warnings(node, cluster.peers)
         return _Facts(condition, refusal, found, machines, rule_views(node))
 
     def _troubles(self, *, refuses_posts: bool) -> tuple[list[tuple[str, str]], list[WarningView]]:

@@ -63,7 +63,7 @@ def retract(
     and the exit code is then 1. With --checks, the checks end too.
 
     Whoever has read the text still has it. The id cannot be used again until the time that the command
-    prints. The name of a series can get a new value at once.
+    prints. The name of a series can get a new value immediately.
 
     With --wait, the exit code is 4 if too few nodes have deleted the text before the time is over.
     """

@@ -97,7 +97,7 @@ class AsyncValueWatch(BaseAsyncWatch[Change]):
         return self._watch.is_first_pass_done
 
     async def first_pass(self, timeout_s: float | None = None) -> dict[str, ReceivedRecord]:
-        """Return the current values at once. See `ValueWatch.first_pass`."""
+        """Return all current values together. See `ValueWatch.first_pass`."""
         if self._watch._first_left is None:
             await wait_for(self._watch._prefetch, deadline_after(timeout_s))
         return self._watch.first_pass(0)

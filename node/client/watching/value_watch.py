@@ -77,7 +77,7 @@ class ValueWatch(BaseWatch[Change]):
         return self._first_left == 0
 
     def first_pass(self, timeout_s: float | None = None) -> dict[str, ReceivedRecord]:
-        """Return the current values at once. Call it before the loop, which then yields only changes.
+        """Return all current values together. Call it before the loop, which then yields only changes.
 
         Raises TimeoutError after `timeout_s`, and can then be called again. Raises ValueError once closed.
         """

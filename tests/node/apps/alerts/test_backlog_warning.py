@@ -5,8 +5,8 @@ import pytest
 from cluster.engine.contacts import Contact
 from cluster.protocol.engine_io import LinkDown
 from cluster.status import PeerView
-from node.apps.alerts.status.ill_machines import trailing_warnings
 from node.apps.alerts.status.links import backlog_warnings
+from node.apps.alerts.status.peer_warnings import trailing_warnings
 from tests.fakes.mesh import Mesh
 
 
