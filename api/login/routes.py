@@ -48,7 +48,7 @@ class SessionView(msgspec.Struct, frozen=True):
 
 
 _DECODER: Final = msgspec.json.Decoder(LoginBody)
-_ADVICE: Final = 'send {"secret": "TOKEN"}, or {"user": "NAME", "secret": "PASSWORD"}'
+_ADVICE: Final = '; send {"secret": "TOKEN"}, or {"user": "NAME", "secret": "PASSWORD"}'
 SESSION_PATH: Final = "/v1/session"
 
 _VIEW: Final = ResponseDoc(200, "The client's rights.", {JSON: SessionView})

@@ -49,6 +49,13 @@ async def who(node, jar):
     return view["kind"] or view["ended"]
 
 
+async def test_a_login_with_the_wrong_field_is_told_what_to_send():
+    async with closed() as node:
+        refused = await ask(node, "POST", "/v1/session", body=b'{"token":"x"}')
+    assert refused.status == 400
+    assert '`secret`; send {"secret": "TOKEN"}' in json.loads(refused.body)["detail"]
+
+
 @pytest.mark.heavy
 async def test_a_cookie_has_the_rights_of_its_secret():
     async with closed() as node:
