@@ -21,7 +21,7 @@ from node.admission.posts import PostResult, Submission, is_reserved
 from node.names.new_id import make_id
 from storage import Store, StoreUnreadable
 from validator import Record
-from validator.label import label_error
+from validator.label import join_label, label_error
 from validator.manifest import FILE_TYPE, manifest_of
 from validator.series import name_of, value_id
 
@@ -86,8 +86,9 @@ class FileConflicts:
         if self._store.get(_veto_of(id), wall_ms) is not None:
             return True
         attributes = loser.attributes | {"series": series}
-        if label_error(label := _label(attributes)):  # `series` has made it too long
-            label = _label({k: v for k, v in attributes.items() if k in ("series", "ttl", "type")})
+        # Unlike `write_label`, `join_label` keeps the attributes of later releases.
+        if label_error(label := join_label(attributes)):  # `series` has made it too long
+            label = join_label({k: v for k, v in attributes.items() if k in ("series", "ttl", "type")})
         version = self._admission.make_own(id, loser.raw, label, loser.time_stamp, wall_ms)
         if not isinstance(version, Record):
             why = version.verdict and version.verdict.code
@@ -109,11 +110,3 @@ def _is_file(record: Record) -> bool:
 
 def _veto_of(version_id: str) -> str:
     return VETO_PREFIX + sha256(version_id.encode()).hexdigest()[:32]
-
-
-def _label(attributes: dict[str, str]) -> str:
-    """Return the label for these attributes.
-
-    Unlike `write_label`, this keeps the attributes of later releases.
-    """
-    return "".join(f"{name}: {attributes[name]}\n" for name in sorted(attributes))

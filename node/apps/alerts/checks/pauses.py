@@ -38,10 +38,6 @@ class Pauses:
         pauses = {each: read_value(entries.get(each), StoredPause) for each in (EVERYTHING, *prefixes, name)}
         return self._holding({each: pause for each, pause in pauses.items() if pause is not None}, wall_ms)
 
-    def since(self, name: str, wall_ms: int) -> int | None:
-        """Return when the name's first pause began, or None if it is not paused."""
-        return min((pause.since for pause in self.over(name, wall_ms).values()), default=None)
-
     def until(self, name: str, wall_ms: int) -> int:
         """Return when the name's last pause ends, or 0 if it is not paused."""
         return max((pause.until for pause in self.over(name, wall_ms).values()), default=0)

@@ -89,10 +89,6 @@ class Planner:
             return None
         return self._checks.plan_of(status)
 
-    def with_message(self, id: str) -> StoredPlan | None:
-        """Return the plan whose message is still to be sent under this id."""
-        return self._index.with_message(id)
-
     def waiting(self, prefix: str = "") -> list[StoredPlan]:
         """Return the plans whose messages are still to be sent, by name."""
         plans = map(self.get, self.names(prefix))
