@@ -156,11 +156,15 @@ def describe(cls: type) -> Iterator[str]:
     ]
     if fields := [f"`{name}`" for name in dict.fromkeys(fields) if not name.startswith("_")]:
         yield fill(f"Fields: {', '.join(fields)}.", WIDTH)
+    # The section of a public base class explains the fields that come from it.
+    public = [base for base in cls.__mro__[1:] if base.__name__ in dayfly.__all__]
+    explained = {each.__name__ for base in public for each in base.__mro__}
+    owners = [own for own in owners if own.name not in explained]
     if meanings := {names: text for own in owners for names, text in entries(own, "Attributes")}:
         rows = [f"| {names} | {text} |" for names, text in meanings.items()]
         yield "\n".join(["| field | meaning |", "|---|---|", *rows])
-    for base in cls.__bases__:
-        if base.__name__ in dayfly.__all__ or issubclass(base, Exception):
+    for base in dict.fromkeys([*public[:1], *cls.__bases__]):  # A private class may stand in between.
+        if base in public or issubclass(base, Exception):
             yield f"It is a subclass of `{base.__name__}`."
     methods = [item for item in node.body if isinstance(item, Function)]
     for base in cls.__bases__:

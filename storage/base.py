@@ -18,8 +18,7 @@ from storage.durability import Durability
 from storage.index import IndexWindow
 from validator import Record
 
-# 630 MB of memory at 150 bytes of JSON per record (docs/reference/performance.md);
-# 11 records a second for 24 hours.
+# This is 11 records a second for 24 hours. docs/reference/performance.md has the memory that they take.
 STORE_RECORDS_MAX = 1_000_000
 
 # Even a small machine can spare this much memory.

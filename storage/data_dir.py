@@ -1,28 +1,6 @@
 """The data directory, which one process owns at a time.
 
-dayfly.lock                              locked; holds the owner's pid for error messages
-journal.sqlite, journal.sqlite-wal       the records
-journal-damaged-20261121T120000.sqlite   a damaged journal, set aside at that time (UTC) for one TTL
-journal-restored.sqlite                  its replacement, until it is renamed
-journal-loss.json                        what damage has cost, until it is made up for, expired or dismissed
-unsent.json                              since when posts await a peer, and whether some have expired
-files/                                   blobs and uploads (storage/files)
-peers.json                               addresses of peers
-callers                                  exists while the node has peers that it cannot dial
-name.txt                                 the name that the node chose
-unencrypted.json                         hashes of the tokens that have come unencrypted
-tokens.jsonl                             the table of named tokens
-tokens-unreadable.jsonl                  the last such file that could not be read
-tokens-other-key.jsonl                   the last such file that was saved under another cluster key
-registry.jsonl                           the registry
-registry-log.jsonl                       its changes since that file was written
-registry-unreadable.jsonl                the last damaged registry; likewise registry-log-unreadable.jsonl
-registry-loss.json                       what that damage has cost, until it is made up for or dismissed
-registry-other-key-1f2e3d4c.jsonl        one that was saved under another cluster key, until that key is back
-spare.txt                                room to note the alerts that are sent while the disk is full
-member.json                              the id under which the cluster remembers this machine
-clock.json                               the last time that the node believed
-signature.txt                            the validator that the records have passed
+Its files are listed in docs/reference/guarantees.md#the-files-of-a-data-directory.
 """
 
 import contextlib

@@ -47,6 +47,25 @@ def test_the_python_reference_has_arguments_defaults_and_inherited_fields() -> N
     assert {*re.findall(r"`(\w+)`", fields)} == {*CheckStatus.__struct_fields__}
 
 
+def test_the_python_reference_explains_an_inherited_field_only_at_its_base_class() -> None:
+    page = (ROOT / "docs/reference/python.md").read_text()
+    sections = dict(re.findall(r"^## (\w+)\n(.*?)(?=^## |\Z)", page, re.MULTILINE | re.DOTALL))
+    rows = set(re.findall(r"^\| `.*", sections["Check"], re.MULTILINE))
+    assert rows
+    assert "It is a subclass of `Check`." in sections["CheckStatus"]
+    assert rows.isdisjoint(sections["CheckStatus"].splitlines())
+
+
+def test_the_files_of_a_data_directory_have_their_rows() -> None:
+    """The modules that keep such a file name it in a constant that ends with `_NAME`."""
+    sources = [ROOT / "storage/data_dir.py", *(ROOT / "node/data").glob("*.py")]
+    constant = re.compile(r'^[A-Z_]+_NAME\b[^=\n]*= "(.+?)"', re.MULTILINE)
+    names = {name for source in sources for name in constant.findall(source.read_text())}
+    assert {"journal.sqlite", "clock.json"} <= names
+    table = (ROOT / "docs/reference/guarantees.md").read_text().partition("## The files of a data")[2]
+    assert {name for name in names if f"`{name}`" not in table} == set()
+
+
 def test_the_generated_pages_are_current() -> None:
     """Use a new interpreter: click keeps the help option that another test's context gave a command."""
     program = (
