@@ -7,8 +7,8 @@ from node.schema.node import UpstreamStatistics
 
 @dataclass(slots=True)
 class ServerStatistics:
-    """The counters of one HTTP server. `connections_open`, `connections_subscribed` and `body_bytes` are
-    current values. All others count from the start of the server."""
+    """The counters of one HTTP server. `connections_open`, its two parts and `body_bytes` are current
+    values. All others count from the start of the server."""
 
     connections_open: int = 0
     # Closed without a slot, at the total limit or that of their address.
@@ -30,3 +30,7 @@ class ServerStatistics:
     connections_subscribed: int = 0
     # Requests refused because other requests held all the slots or memory that they needed.
     requests_crowded: int = 0
+    # The part of `connections_open` without a slot: idle, in a transfer, or queued behind a proxy.
+    connections_without_slot: int = 0
+    # Idle connections that were closed without notice, to make room for another.
+    connections_displaced: int = 0

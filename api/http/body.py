@@ -25,6 +25,7 @@ from quart_trio.asgi import TrioASGIHTTPConnection
 from werkzeug.wrappers import Response as WerkzeugResponse
 
 from api.errors import Problem, unreadable
+from api.http.connection_slots import Phase
 from api.http.exchange import CUT, FLUSH, Exchange, SendNow
 from api.http.heads import is_ping, is_upload, may_be_attachment
 from api.http.limits import SMALL_ANSWER_BYTES_MAX
@@ -159,7 +160,7 @@ class LeanHTTP(TrioASGIHTTPConnection):
         A subscriber has a slot of its own.
         """
         state, slot = Exchange.of(self.scope).state, CURRENT_SLOT.get()
-        if not self._may_be_refused() or slot.subscriber is not None:
+        if not self._may_be_refused() or slot.phase is Phase.SUBSCRIBED:
             return
         try:
             self._reservation.held.enter_context(state.large_answers.hold(client_address(self.scope)))

@@ -27,6 +27,7 @@ import trio
 from hypercorn.events import Closed, Event, RawData, Updated
 from hypercorn.typing import AppWrapper
 
+from api.http.connection_slots import Phase
 from api.http.exchange import ConnectionTasks, log_failure
 from api.http.fast_path import answer_small, parse_post
 from api.http.http1 import GuardedH11
@@ -169,7 +170,7 @@ class ClientConnection:
         elif isinstance(event, Updated):
             self._set_idle(event.idle)
             if event.idle:
-                self._slot.release()
+                self._slot.end_request()
 
     def _set_idle(self, idle: bool) -> None:
         """Start or stop the keep-alive timeout."""
@@ -180,11 +181,11 @@ class ClientConnection:
             idle_s = limits.head_timeout_s if self._slot.expects_request else limits.keep_alive_timeout_s
             self._reading.deadline = now_s + idle_s
             self._state.idle.add(self._reading)
-            self._slot.keep(self._end_if_idle, now_s)
+            self._slot.offer(self, now_s)
         else:
             self._reading.deadline = math.inf
             self._state.idle.discard(self._reading)
-            self._state.kept.pop(self._slot, None)
+            self._slot.withdraw()
 
     def _keep_while_unused(self) -> None:
         """Let the connection yield like an idle one until its first request. Pools open spare ones.
@@ -192,17 +193,18 @@ class ClientConnection:
         Its wait for a slot counts as idle time, unless the client has sent something, or had to wait for TLS.
         """
         was_silent = self._tls is None and not self._transport.socket.is_readable()
-        self._slot.keep(self._end_if_idle, self._accepted_s if was_silent else trio.current_time())
+        self._slot.offer(self, self._accepted_s if was_silent else trio.current_time())
 
-    def _end_if_idle(self) -> bool:
-        """End the connection to make room for another. Return False if a request has begun to arrive."""
+    def is_unused(self) -> bool:
+        """Return False if a request has begun to arrive."""
         if self._http.finished:  # Unless it drains, it is about to end anyway.
             return self._reading.cancel_called
-        if not self._http.between_requests or self._transport.socket.is_readable():
-            return False
+        return self._http.between_requests and not self._transport.socket.is_readable()
+
+    def end_unused(self) -> None:
+        """End the connection to make room for another."""
         self._http.finished = True  # A request that arrives now is not run, so its client can repeat it.
         self._reading.cancel()
-        return True
 
     async def _read(self) -> None:
         """Read requests until the client stops sending, then set a deadline for the remaining responses."""
@@ -249,9 +251,9 @@ class ClientConnection:
                     return False
                 if data and self._http.between_requests and not self._http.finished:
                     self._slot.repeats_requests = _PREFERS_HEALTH.search(data) is not None
-                    if self._is_abandoned():
+                    if self._slot.phase is not Phase.ACTIVE and not await self._resume():
                         return False
-                    if self._slot.subscriber is not None and not await self._resume():
+                    if self._is_abandoned():
                         return False
                     data = await self._answer_posts(data)
                     if not (data or self._http.finished):
@@ -273,7 +275,7 @@ class ClientConnection:
             del data  # while we wait for more, do not keep a text that may be retracted
 
     async def _resume(self) -> bool:
-        """Call `ClientSlot.resume`, which has its own time limit. Nothing may cancel `_reading` meanwhile."""
+        """Wait for a slot, within the time limit of `resume`. Nothing may cancel `_reading` meanwhile."""
         self._set_idle(False)
         has_slot = await self._slot.resume()
         self._set_idle(True)
@@ -301,7 +303,8 @@ class ClientConnection:
         if self._http.is_in_large_upload:
             return UPLOAD_RECEIVE_BYTES_MAX
         is_crowd = self._state.statistics.connections_subscribed > (self._limits.requests_max or 0)
-        return CROWD_RECEIVE_BYTES_MAX if self._slot.subscriber and is_crowd else RECEIVE_BYTES_MAX
+        is_subscribed = self._slot.phase is Phase.SUBSCRIBED
+        return CROWD_RECEIVE_BYTES_MAX if is_subscribed and is_crowd else RECEIVE_BYTES_MAX
 
     async def _answer_posts(self, data: bytes) -> bytes:
         """Answer leading posts on the fast path, and return the bytes that are left for h11."""

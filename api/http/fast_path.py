@@ -184,8 +184,10 @@ async def answer_small(
         address = sender.client(post.headers)
     CAME_PLAIN.set(sender.came_unencrypted(post.headers) if post.is_forwarded else sender.is_unencrypted)
     try:
-        if sender.is_trusted and (problem := await slot.acquire(address, post.prefer)):
-            raise problem
+        if sender.is_trusted:
+            if problem := await slot.begin_request(address, post.prefer):
+                raise problem
+            now_s = trio.current_time()  # The request may have waited, and a rate's clock must not run back.
         grant = state.access.admit(
             post.headers, post.method, post.path, address, now_s, is_websocket=False, query=post.query
         )
@@ -207,7 +209,7 @@ async def answer_small(
         finally:
             state.release_body(len(body))
     if sender.is_trusted:
-        slot.release()
+        slot.end_request()
     if reply is None:
         return None
     post.closes |= state.context.terminated.is_set() or slot.announces_close()

@@ -214,14 +214,14 @@ class GuardedH11(H11Protocol):
         self._request, self._pieces, self._pieces_bytes = request, 0, 0
         self._is_upload = is_upload(request.method, request.target)
         state, method, path = self._state, request.method.decode("ascii").upper(), _path(request)
-        is_socket, now_s = is_websocket(request, headers), trio.current_time()
+        is_socket = is_websocket(request, headers)
         self._cors = state.access.cors_headers(headers)
         self._prefer = b",".join(value for name, value in headers if name == b"prefer")
         query = request.target.partition(b"?")[2]
         self._address = self._slot.sender.client(headers)
         CAME_PLAIN.set(self._slot.sender.came_unencrypted(headers))
-        grant = await self._slot.acquire(self._address, self._prefer) or state.access.admit(
-            headers, method, path, self._address, now_s, is_websocket=is_socket, query=query
+        grant = await self._slot.begin_request(self._address, self._prefer) or state.access.admit(
+            headers, method, path, self._address, trio.current_time(), is_websocket=is_socket, query=query
         )
         if isinstance(grant, Problem):
             if await self._drop_event_source(grant.status):

@@ -10,6 +10,7 @@ import trio
 
 from api.access.pool import Crowded
 from api.errors import Problem
+from api.http.connection_slots import Phase
 from api.http.limits import SMALL_ANSWER_BYTES_MAX
 from api.http.send_budget import SendBudget
 from api.http.state import CURRENT_SLOT
@@ -98,16 +99,18 @@ class ResponseReservation:
     def waiting(self) -> Generator[float]:
         """Yield how many seconds the reader may still wait before it is refused, and count it meanwhile.
 
-        A reader that waits keeps its connection, so it counts like one that reads slowly. A client that
-        can fail over does not wait.
+        A reader that waits in a slot counts like one that reads slowly. A client that can fail over waits
+        only as long as it has asked.
         """
         slot = CURRENT_SLOT.get()
         readers, now_s = slot.state.large_answers, trio.current_time()
-        if slot.can_fail_over or readers.refusal(self.address):
+        count = 0 if slot.phase is Phase.PARKED else 1
+        if readers.refusal(self.address, count):
             yield 0
             return
-        self._wait_end_s = min(self._wait_end_s, now_s + slot.state.limits.upload_wait_s)
-        with readers.hold(self.address):
+        wait_s = min(slot.wait_max_s, slot.state.limits.upload_wait_s)
+        self._wait_end_s = min(self._wait_end_s, now_s + wait_s)
+        with readers.hold(self.address, count):
             yield max(self._wait_end_s - now_s, 0)
 
 

@@ -2,7 +2,7 @@
 
 A request passes through these modules:
 
-    connection   TLS, timeouts, closing
+    connection   TLS, timeouts, closing; `connection_slots` decides whether it may run a request
     fast_path    answers small posts at once, without the next three
     http1        HTTP/1.1; refuses what is invalid or not allowed
     exchange     starts the task of a request or WebSocket
@@ -25,9 +25,10 @@ from hypercorn.typing import ASGIFramework
 
 from api.access.rules import Access
 from api.http.connection import ClientConnection
+from api.http.connection_slots import KeptConnections
 from api.http.limits import HttpLimits
 from api.http.reply import FastTopics, Handler
-from api.http.state import KeptConnections, ServerState
+from api.http.state import ServerState
 from api.statistics import ServerStatistics
 from cluster.address import counted_address
 from cluster.links.transport import listening_socket
@@ -119,8 +120,8 @@ async def serve_until(
     """Accept clients until `shutdown` returns. Then close the idle ones, and let the others finish."""
     async with trio.open_nursery() as connections:
         async with trio.open_nursery() as accepting:
-            accepting.start_soon(accept_clients, listener, serve_one, connections, state.spare_files)
-            accepting.start_soon(state.retry_waiting)
+            accepting.start_soon(accept_clients, listener, serve_one, connections, state.slots.spare_files)
+            accepting.start_soon(state.slots.retry_waiting)
             await shutdown()
             await state.context.terminated.set()  # from now on, each response closes its connection
             accepting.cancel_scope.cancel()

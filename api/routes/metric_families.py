@@ -154,6 +154,7 @@ def histogram(name: str, help: str, values: Histogram) -> Metric:
 def _http(counts: ServerStatistics) -> Iterator[Metric]:
     ended = {
         "refused": counts.connections_refused,
+        "displaced": counts.connections_displaced,
         "failed": counts.connections_failed,
         "cut": counts.connections_cut,
         "no-tls": counts.handshakes_failed,

@@ -25,7 +25,8 @@ from api import (
     serve,
 )
 from api.access.pool import share_of
-from api.http.state import KeptConnections, ServerState
+from api.http.connection_slots import KeptConnections
+from api.http.state import ServerState
 from api.trouble import trouble_of
 from cluster.address import format_address
 from cluster.system import error_text

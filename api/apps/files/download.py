@@ -23,6 +23,7 @@ from api.http.limits import HttpLimits
 from api.http.reply import not_modified
 from api.http.response_reservation import current_reservation
 from api.http.slots import Slots
+from api.http.state import CURRENT_SLOT
 from api.openapi.declare import BYTES, NOT_MODIFIED, TEXT, Parameter, ResponseDoc
 from api.routes.records import visible_record
 from node.apps.files.files import File
@@ -119,6 +120,7 @@ class Downloads:
             part = requested_range(sent.get("range"), sent.get("if-range"), headers["etag"], size)
         start, stop = (0, size) if part is None else (part.start, part.stop)
         if request.method == "GET":
+            CURRENT_SLOT.get().begin_transfer()
             reservation = current_reservation()
             with reservation.waiting() as wait_s:
                 await self._slots.wait(address, wait_s if may_wait else 0)

@@ -30,6 +30,7 @@ from api.http.body import client_address
 from api.http.exchange import Exchange
 from api.http.reply import json_response
 from api.http.slots import Slots
+from api.http.state import CURRENT_SLOT
 from api.legacy_errors import BroadcasterAnswer
 from api.openapi.declare import JSON, NOT_MODIFIED, PLAIN, TEXT, ResponseDoc, operation
 from api.routes.catching_up import misses_need_ready
@@ -126,6 +127,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
 async def _broadcast_form(receiver: Receiver, broadcasts: Slots) -> Response:
     _require_form()
     address = client_address(request.scope)
+    CURRENT_SLOT.get().begin_transfer(has_body=True)
     await broadcasts.wait(address, Exchange.of(request.scope).state.limits.upload_wait_s)
     with broadcasts.one(address):
         return await Broadcast(receiver).answer()

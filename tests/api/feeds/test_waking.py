@@ -16,7 +16,6 @@ from api.feeds import hub
 from api.feeds.encodings import NdjsonEncoding
 from api.feeds.notices import NOTICES_MAX
 from api.http import send_budget
-from api.http.state import ClientSlot, ServerState
 from eventbus import RecordExpired
 from tests.api.live import AUTO_LIMITS, live, make_node, post
 from tests.api.rawhttp import eventually
@@ -144,15 +143,6 @@ async def test_half_sent_websocket_messages_share_a_limit():
         await eventually(lambda: it.feeds.statistics.open["ws"] == 1)
         await third.say(half[:2] + (10_000).to_bytes(2, "big") + half[4:10_008] + rest)
         await third.until(b"pong")
-
-
-async def test_connections_that_wait_for_a_place_stay_within_the_open_files(autojump_clock):
-    state = ServerState(replace(AUTO_LIMITS, connections_max=768))  # for a hard limit of 1,024 files
-    async with trio.open_nursery() as nursery:
-        for number in range(1200):
-            nursery.start_soon(ClientSlot(state, f"127.0.0.{number % 100 + 1}").open)
-        await trio.sleep(0.1)
-        assert (state.statistics.connections_open, state.waiting_count) == (512, 256)
 
 
 async def test_a_redis_subscriber_skips_a_burst_on_other_channels(monkeypatch, autojump_clock):

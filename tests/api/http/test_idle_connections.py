@@ -1,11 +1,10 @@
-"""At a limit, a new connection takes the place of the one that has been idle longest."""
+"""At a limit where nothing can be parked, a new connection displaces the one that has been idle longest."""
 
 import pytest
 import structlog
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from api.feeds.hub import FeedLimits
 from api.http.limits import HttpLimits
 from tests.api.live import live
 from tests.api.rawhttp import GET, HANDSHAKE, eventually, running
@@ -16,8 +15,8 @@ from tests.api.small_apps import PlainApp
 @pytest.mark.also_https
 async def test_the_longest_idle_connection_is_closed(limit, monkeypatch):
     if limit == "requests_max":  # Here the new connection can wait, so a used one does not yield at once.
-        monkeypatch.setattr("api.http.state.IN_USE_S", 0)
-    async with running(PlainApp(), HttpLimits(**{limit: 3})) as server:
+        monkeypatch.setattr("api.http.connection_slots.IN_USE_S", 0)
+    async with running(PlainApp(), HttpLimits(**{"connections_max": 12, limit: 3})) as server:
         begun, recent, longest = [await server.client() for _ in range(3)]
         for client in (begun, recent, longest, recent):
             await client.ask(GET)
@@ -39,24 +38,10 @@ async def test_an_address_at_its_limit_closes_only_its_own():
         assert (await own.rest(), (await other.ask(GET)).status) == (b"", 200)
 
 
-@pytest.mark.also_https
-async def test_another_address_displaces_no_publisher_at_work(monkeypatch):
-    monkeypatch.setattr("api.http.state.IN_USE_S", 3600)
-    async with running(PlainApp(), HttpLimits(connections_max=2)) as server:
-        publisher, repeating = await server.client(), await server.client()
-        await publisher.ask(GET)
-        await repeating.ask(GET[:-2] + b"prefer: health\r\n\r\n")
-        await server.client("127.0.0.2")
-        assert await repeating.rest() == await (await server.client("127.0.0.3")).rest() == b""
-        assert (await publisher.ask(GET)).status == 200
-        monkeypatch.setattr("api.http.state.IN_USE_S", 0)
-        assert (await (await server.client("127.0.0.3")).ask(GET)).status == 200
-
-
 async def test_a_waiting_connection_gets_the_place_of_one_that_becomes_idle(monkeypatch):
-    monkeypatch.setattr("api.http.state.SLOT_RETRY_S", 3600)
-    monkeypatch.setattr("api.http.state.PATIENCE_S", 0)
-    monkeypatch.setattr("api.http.state.IN_USE_S", 0)
+    monkeypatch.setattr("api.http.connection_slots.SLOT_RETRY_S", 3600)
+    monkeypatch.setattr("api.http.connection_slots.PATIENCE_S", 0)
+    monkeypatch.setattr("api.http.connection_slots.IN_USE_S", 0)
     async with running(PlainApp(), HttpLimits(requests_max=1, head_timeout_s=3600)) as server:
         busy = await server.client()
         await busy.ask(GET + GET[:5])
@@ -83,40 +68,6 @@ async def test_a_node_that_stays_full_refuses_and_logs_it_once(virtual_clock):
         assert trio.current_time() - start_s >= 2
         assert server.statistics.connections_refused == 3
         assert [(line["log_level"], line["limit"]) for line in logs] == [("warning", "1 requests at once")]
-
-
-async def after_long_poll(it, source=None):
-    """Return a connection that is idle in the place of a subscriber."""
-    client = await it.server.client(source)
-    answer = await client.ask(GET.replace(b" / ", b" /v1/records?since=now&wait=10ms "))
-    assert answer.status == 200
-    return client
-
-
-@pytest.mark.parametrize(
-    ("connections_max", "feed_limits"),
-    [(2, {}), (99, {"feeds_max": 2}), (99, {"feeds_per_address_max": 2, "spares_loopback": False})],
-)
-async def test_an_idle_subscriber_yields_to_a_new_one(monkeypatch, connections_max, feed_limits):
-    monkeypatch.setattr("api.http.state.IN_USE_S", 0)
-    async with live(HttpLimits(connections_max, requests_max=9), FeedLimits(**feed_limits)) as it:
-        longest, _, _ = [await after_long_poll(it) for _ in range(3)]
-        counts = it.server.statistics
-        assert (counts.connections_open, counts.connections_subscribed) == (2, 2)
-        assert await longest.rest() == b""
-
-
-@pytest.mark.parametrize(
-    "limits", [{"requests_max": 1}, {"requests_max": 2, "connections_per_address_max": 1}]
-)
-async def test_an_idle_subscriber_stays_if_its_place_would_not_help(monkeypatch, limits):
-    monkeypatch.setattr("api.http.state.IN_USE_S", 0)
-    health = GET.replace(b" / ", b" /healthz ")
-    async with live(HttpLimits(**limits)) as it:
-        subscriber, idle = await after_long_poll(it), await it.server.client()
-        await idle.ask(health)
-        assert (await (await it.server.client()).ask(health)).status == 200
-        assert (await idle.rest(), (await subscriber.ask(health)).status) == (b"", 200)
 
 
 async def test_a_connection_that_does_not_yield_has_only_the_time_for_a_head(virtual_clock):

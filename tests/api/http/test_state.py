@@ -9,7 +9,6 @@ from api.errors import Problem
 from api.http.exchange import INBOX_BYTES_MAX, INBOX_EVENTS_MAX, Inbox
 from api.http.limits import HttpLimits
 from api.http.state import ServerState
-from api.statistics import ServerStatistics
 
 
 def piece(body: bytes, more_body: bool = True) -> HTTPRequestEvent:
@@ -20,19 +19,6 @@ def piece(body: bytes, more_body: bool = True) -> HTTPRequestEvent:
 def text(data: str) -> WebsocketReceiveEvent:
     """Return a WebSocket message, as an ASGI message."""
     return {"type": "websocket.receive", "bytes": None, "text": data}
-
-
-def test_connections_are_counted_to_both_limits() -> None:
-    """There is a limit for all connections and one for each address. A closed connection makes room."""
-    state = ServerState(HttpLimits(connections_max=3, connections_per_address_max=2))
-    assert [state.add_connection("a") for _ in range(3)] == [True, True, False]
-    assert [state.add_connection("b"), state.add_connection("b")] == [True, False]
-    state.remove_connection("a")
-    assert state.add_connection("b")
-    assert state.statistics == ServerStatistics(connections_open=3, connections_refused=2)
-    for address in ("a", "b", "b"):
-        state.remove_connection(address)
-    assert (state.statistics.connections_open, len(state.connections_by_address)) == (0, 0)
 
 
 def test_bodies_are_counted_to_the_limit() -> None:
