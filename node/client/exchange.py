@@ -64,6 +64,8 @@ class Request(msgspec.Struct, frozen=True):
     Attributes:
         patience: what the transport waits for when no node serves the request.
         check: reads a response whose status is good. What it raises counts as the node's answer.
+        wait_s: how long a crowded node may keep the request in line. With 0 it refuses immediately, so that
+            the caller can ask another node.
     """
 
     method: str
@@ -75,6 +77,7 @@ class Request(msgspec.Struct, frozen=True):
     keeps_turn: bool = False
     patience: Patience = Patience.STARTUP
     check: Callable[[NodeResponse], None] | None = None
+    wait_s: float = 0.0
 
 
 class NodeLost(NodeSilent):
@@ -252,7 +255,9 @@ class Exchange(msgspec.Struct, kw_only=True):
         connection.sock.set_patience(self.timeout_s, self._on_silence)
         if isinstance(request.body, bytes) and 0 < len(request.body) <= _JOIN_BYTES_MAX:
             connection.sock.join_next_writes()
-        preferences = filter(None, (request.headers.get("prefer"), "health"))
+        wait_s = int(min(request.wait_s, self.timeout_s / 2))  # The refusal must come before the timeout.
+        wait = f"wait={wait_s}" if wait_s > 0 else ""
+        preferences = filter(None, (request.headers.get("prefer"), wait, "health"))
         headers = {**request.headers, "prefer": ", ".join(preferences)}
         self.was_sent = True
         response = send_unchecked(

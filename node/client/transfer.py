@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.client.cancellation import sleep
-from node.client.http.policy import Patience, RequestError, Step, decide, pause_s
+from node.client.http.policy import Patience, RequestError, Step, decide, pause_s, wait_in_line_s
 from node.client.request import NodeAddress, NodeResponse, NodeSilent, join_reasons
 from node.client.transport import Repeat, Request, Transport
 from node.http_client.errors import CATCHING_UP, NodeRefused, NodeUnreachable
@@ -89,6 +89,7 @@ class FileTransfer:
         self.timeout_s = timeout_s
         self._on_progress = on_progress
         self._reported_s = 0.0
+        self._wait_s = 0.0  # see `Request.wait_s`
         self._furthest = Counter[str]()  # by node; bytes that are sent again are no progress
 
     def report(self, progress: FileProgress) -> None:
@@ -104,7 +105,7 @@ class FileTransfer:
     ) -> Generator[NodeResponse]:
         # An upload stays with a silent node: it would begin anew on the next, and could end on both.
         repeat = Repeat.ANY_TIME if method in ("GET", "HEAD") else Repeat.AFTER_FAILURE
-        request = Request(method, path, body, headers, repeat, is_long=True)
+        request = Request(method, path, body, headers, repeat, is_long=True, wait_s=self._wait_s)
         # After a redirect, the client's own nodes are no alternative.
         is_own = bool(self.address.ip) or self.address in self._addresses
         addresses = self._addresses if is_own else [self.address]
@@ -142,7 +143,7 @@ class FileTransfer:
         there never was any, raise at once, unless a node responded 429, is catching up, or has gone away
         during work that is under way.
         """
-        deadline_s = 0.0
+        deadline_s, failed_rounds = 0.0, 0
         self._transport.health.check_best(self._addresses)
         while True:
             errors: list[RequestError] = []
@@ -155,11 +156,14 @@ class FileTransfer:
                         if decide(error, Patience.OUTAGE, has_next=True, is_file=True) is Step.RAISE:
                             raise
                         moved, now_s = self._furthest.total() > before, time.monotonic()
-                        deadline_s = now_s + STALL_S if moved else deadline_s
+                        if moved:
+                            deadline_s, failed_rounds = now_s + STALL_S, 0
                         hangs = isinstance(error, NodeSilent) or now_s - self._reported_s >= self.timeout_s
                         if hangs or not moved:
                             errors.append(error)
                             break
+                    finally:
+                        self._wait_s = 0.0
             refusals = [error for error in errors if isinstance(error, NodeRefused)]
             refusals.sort(key=lambda refusal: refusal.code == CATCHING_UP)  # a ready node knows better
             busy = any(refusal.status == 429 for refusal in refusals)
@@ -175,6 +179,8 @@ class FileTransfer:
             if not busy:
                 self.outages.on_wait(failure)
             sleep(min(pause_s(passing), left_s))
+            failed_rounds += 1
+            self._wait_s = wait_in_line_s(failed_rounds, deadline_s - time.monotonic())
 
     def _is_gone(self) -> bool:
         """Return whether the current node has stopped during work that is under way.

@@ -20,6 +20,8 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from cluster.pacing import LOG_EVERY_S, backoff_s
 from node.client.cancellation import sleep
 from node.client.exchange import Exchange, NodeLost
@@ -27,7 +29,7 @@ from node.client.exchange import Repeat as Repeat
 from node.client.exchange import Request as Request
 from node.client.http.health import NodeHealth, State
 from node.client.http.log import log_warning
-from node.client.http.policy import Patience, RequestError, Step, decide, is_busy, pause_s
+from node.client.http.policy import Patience, RequestError, Step, decide, is_busy, pause_s, wait_in_line_s
 from node.client.http.pool import ConnectionPool
 from node.client.request import PAUSE_S, NodeAddress, NodeResponse, NodeSilent, join_reasons
 from node.http_client.errors import NodeRefused, NodeUnreachable
@@ -98,6 +100,7 @@ class Transport:
         """
         deadline_s = time.monotonic() + timeout_s
         with ExitStack() as stack:
+            failed_rounds = 0
             while True:
                 errors: list[tuple[str, RequestError]] = []
                 response = self._ask_each(addresses, request, timeout_s, in_order, stack, errors)
@@ -107,6 +110,9 @@ class Transport:
                 if time.monotonic() + wait_s >= deadline_s:
                     raise _combined(errors)
                 sleep(wait_s)
+                failed_rounds += 1
+                left_s = deadline_s - time.monotonic()
+                request = replace(request, wait_s=wait_in_line_s(failed_rounds, left_s))
             yield response
 
     def _ask_each(
@@ -128,6 +134,8 @@ class Transport:
             health.check_best(addresses)
         while address := health.best(addresses, tried, in_order=in_order):
             exchange = self._exchange(address, request, timeout_s, [address] if in_order else addresses)
+            if request.wait_s:  # One wait in each round keeps the call within its deadline.
+                request = replace(request, wait_s=0.0)
             with ExitStack() as attempt:
                 try:
                     response = attempt.enter_context(exchange.open())

@@ -69,6 +69,14 @@ def pause_s(errors: Iterable[RequestError], usual_s: float = PAUSE_S) -> float:
     return min(each or usual_s for each in asked)
 
 
+def wait_in_line_s(failed_rounds: int, left_s: float) -> float:
+    """Return the `wait_s` of the first request of a round, after all nodes have failed `failed_rounds` times.
+
+    A crowded node gives each free slot to a request in its line, so a client that only retries gets none.
+    """
+    return left_s if failed_rounds >= 2 else 0.0
+
+
 def is_busy(error: RequestError) -> bool:
     """Return whether the node has no room for the request at the moment, as beside many slow readers."""
     return isinstance(error, NodeRefused) and error.code == "busy"
