@@ -1,8 +1,10 @@
 """The Quart application of a bare `Core`, and the steps that `api/app.py` shares with it."""
 
-from functools import partial
+from collections.abc import Callable
+from functools import cache, partial
 
 from quart import Response, current_app, has_websocket_context, request, websocket
+from quart.routing import QuartRule
 from quart_trio import QuartTrio
 from werkzeug.exceptions import HTTPException, MethodNotAllowed, NotFound
 
@@ -20,6 +22,18 @@ from node.schema.file_error import FileError
 _log = Logger("dayfly.api")
 
 
+class _LazyRule(QuartRule):
+    """A route that compiles the functions behind `url_for` at their first use.
+
+    Compiling them all would take most of a node's start, and some Pythons fail if two threads are in
+    `ast.parse`. The method is private to Werkzeug. If it goes away, nothing calls this override.
+    """
+
+    def _compile_builder(self, append_unknown: bool = True) -> Callable[..., tuple[str, str]]:
+        compiled = cache(partial(super()._compile_builder, append_unknown))
+        return lambda *arguments, **values: compiled()(*arguments, **values)
+
+
 def core_app(core: Core) -> QuartTrio:
     """Return an application with only the two routes of the core, for `serve`."""
     app = empty_app()
@@ -33,6 +47,7 @@ def core_app(core: Core) -> QuartTrio:
 
 def empty_app() -> QuartTrio:
     app = QuartTrio("dayfly", static_folder=None)
+    app.url_rule_class = _LazyRule
     app.asgi_http_class = LeanHTTP
     app.config["MAX_CONTENT_LENGTH"] = None  # api/http/body.py limits the size of bodies instead
     app.config["RESPONSE_TIMEOUT"] = None

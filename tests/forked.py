@@ -32,7 +32,6 @@ from dayfly.__main__ import main
 from node.apps.media.worker import Worker
 from node.settings import sources
 from tests.forked_coverage import ask_to_save, is_measured, measuring
-from tests.url_builders import compile_url_builders_lazily
 
 ROOT = Path(__file__).resolve().parent.parent
 COMMAND = [sys.executable, "-m", "dayfly"]
@@ -54,7 +53,6 @@ def _hide_users_settings() -> None:
 
 
 # Both pytest and the fork server import this module.
-compile_url_builders_lazily()
 _hide_users_settings()
 
 

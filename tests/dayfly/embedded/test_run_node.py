@@ -5,6 +5,7 @@ import socket
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -159,3 +160,16 @@ def test_a_forked_child_leaves_the_block_and_the_node_goes_on():
     """
     done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
     assert done.stdout == "0 stored\n", done.stderr
+
+
+def test_several_threads_can_start_nodes_concurrently():
+    together = threading.Barrier(4)
+
+    def use_a_node(text):
+        together.wait()
+        with run_node() as node, Client(node.url) as client:
+            client.post(text)
+            return [record.raw for record in client.list()]
+
+    with ThreadPoolExecutor(4) as pool:
+        assert list(pool.map(use_a_node, "abcd")) == [["a"], ["b"], ["c"], ["d"]]
