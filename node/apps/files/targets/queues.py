@@ -147,9 +147,7 @@ class Transfer:
             self.tee.abort()
 
     async def _stream(self, queue: "_Queue", reader: Reader) -> None:
-        def read(offset: int) -> bytes:
-            return trio.from_thread.run(self.tee.read, reader, offset)
-
+        read = partial(self.tee.read_in_thread, reader)
         arriving, began_s = self._about(read, trio.from_thread.check_cancelled), trio.current_time()
         error = None
         with reader.scope:

@@ -27,6 +27,9 @@ from storage.files.blob import opened
 
 WINDOW_BYTES = 4 * 1024 * 1024
 
+# Each read of the spool passes through three threads, so it takes several blocks. A target holds that much.
+READ_AHEAD_BYTES = 4 * BLOCK_BYTES
+
 # How long a web server may hold up the others. They get nothing meanwhile, and a node gives up after 30 s.
 STALL_S = 20.0
 
@@ -52,6 +55,8 @@ class Reader:
     moved_s: float = field(default_factory=trio.current_time)
     dropped: Failure | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    # The offset and the bytes of the last read. Only the target's thread uses them.
+    ahead: tuple[int, bytes] = 0, b""
 
 
 class UploadTee:
@@ -95,6 +100,8 @@ class UploadTee:
         """Pass on bytes that are not in the spool. Waits for the slowest target, or drops it."""
         if self._behind is None:
             self._behind = self._slowest()
+            for reader in self.readers:  # Until now, a target could move within what it had read ahead.
+                reader.moved_s = trio.current_time()
         step = _TRICKLE_BYTES if self.needs_spool or self._has_bucket else BLOCK_BYTES
         for start in range(0, len(data), step):
             block = data[start : start + step]
@@ -119,8 +126,20 @@ class UploadTee:
         while self.readers:
             await self._changed.wait()
 
+    def read_in_thread(self, reader: Reader, offset: int) -> bytes:
+        """Like `read`, for the target's thread. It returns one block, because each write has a timeout.
+
+        Once the upload waits for the targets, each block comes from `read`, which tracks their progress.
+        """
+        start, data = reader.ahead
+        if self._behind is None and not self.is_broken and start <= offset < start + len(data):
+            trio.from_thread.check_cancelled()
+        else:
+            start, data = reader.ahead = offset, trio.from_thread.run(self.read, reader, offset)
+        return data[offset - start : offset - start + BLOCK_BYTES]
+
     async def read(self, reader: Reader, offset: int) -> bytes:
-        """Return the next block, or no bytes at the end of a whole file. Raises Failure."""
+        """Return the next bytes, or none at the end of a whole file. Raises Failure."""
         if offset > self.size:
             raise Failure("the target claims more bytes than it was sent", final=True, status=502)
         reader.offset = offset
@@ -134,7 +153,7 @@ class UploadTee:
             return b""
         async with self.moving:
             if offset < self.spooled and self.path:
-                length = min(BLOCK_BYTES, self.spooled - offset)
+                length = min(READ_AHEAD_BYTES if self._behind is None else BLOCK_BYTES, self.spooled - offset)
                 return await trio.to_thread.run_sync(_read_at, self.path(), offset, length)
         for start, block in self._window:
             if start <= offset < start + len(block):

@@ -4,9 +4,16 @@ from itertools import pairwise
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
-from node.apps.files.targets.outgoing import BLOCK_BYTES
-from node.apps.files.targets.upload_tee import OVERFLOW_BYTES_MAX, STALL_S, WINDOW_BYTES, UploadTee
+from node.apps.files.targets.outgoing import BLOCK_BYTES, UploadBroken
+from node.apps.files.targets.upload_tee import (
+    OVERFLOW_BYTES_MAX,
+    READ_AHEAD_BYTES,
+    STALL_S,
+    WINDOW_BYTES,
+    UploadTee,
+)
 from node.settings.targets import BUCKET_PART_S
 from tests.files import MIB, noise
 
@@ -109,3 +116,43 @@ async def test_a_bucket_that_hangs_is_dropped_after_the_time_of_a_part(autojump_
     bucket, times_s = await pass_beside_bucket(3600)
     assert "took nothing for 120 s" in str(bucket.dropped)
     assert BUCKET_PART_S <= times_s[-1] < BUCKET_PART_S + 2
+
+
+def spooled(tmp_path, data):
+    """Return a tee whose spool holds `data`, and a list that grows with each read of the spool."""
+    (tmp_path / "spool").write_bytes(data)
+    reads = []
+    tee = UploadTee(lambda: reads.append(1) or tmp_path / "spool")
+    tee.note_spooled(len(data))
+    return tee, reads
+
+
+async def test_a_target_gets_single_blocks_from_few_reads_of_the_spool(tmp_path):
+    data = noise(2 * READ_AHEAD_BYTES + 5)
+    tee, reads = spooled(tmp_path, data)
+    reader = tee.join()
+    for offset in [*range(0, len(data), BLOCK_BYTES), 7]:  # The last is a second attempt.
+        block = await trio.to_thread.run_sync(tee.read_in_thread, reader, offset)
+        assert block == data[offset : offset + BLOCK_BYTES]
+    assert len(reads) == 4
+    tee.abort()
+    with pytest.raises(UploadBroken):
+        await trio.to_thread.run_sync(tee.read_in_thread, reader, 7 + BLOCK_BYTES)
+
+
+async def test_a_slow_target_that_has_read_ahead_is_not_dropped_when_the_spool_overflows(
+    tmp_path, mock_clock
+):
+    tee, _ = spooled(tmp_path, noise(2 * READ_AHEAD_BYTES))
+    slow, fast = tee.join(), tee.join()
+    fast.offset = tee.spooled
+    async with trio.open_nursery() as nursery:
+        for number in range(8):
+            await trio.to_thread.run_sync(tee.read_in_thread, slow, number * BLOCK_BYTES)
+            if number == 2:
+                nursery.start_soon(tee.write, bytes(WINDOW_BYTES))
+            await wait_all_tasks_blocked()
+            mock_clock.jump(STALL_S - 1)
+            await wait_all_tasks_blocked()
+            assert slow.dropped is None
+        nursery.cancel_scope.cancel()
