@@ -2,8 +2,14 @@
 
 There is no queue per client. A `Feed` is a position in the store's arrival order, so a slow client misses
 only the records that expire meanwhile. Events that the store does not hold (notices) come from one bounded
-buffer. A feed advances by chunks, each one write; clients with equal position, selection and encoding share
-the encoded chunk through the `ChunkCache`.
+buffer. A feed advances by chunks, each one write.
+
+Feeds with equal position and encoding share an encoded chunk through the `ChunkCache`, in one of two ways:
+
+- With an equal `Interest`, a feed takes the chunk without reading the store.
+- With another `Interest`, it reads the store itself, and takes the chunk if it finds the same `_Content`.
+
+So what a feed is sent never depends on what other feeds follow, and a miss in the cache costs only time.
 """
 
 import math
@@ -12,6 +18,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 from cachetools import LRUCache
 from msgspec import Struct
@@ -24,12 +31,14 @@ from api.feeds.cursor import START_DIGITS, UNTIL_READY, Position, make_cursor
 from api.feeds.encodings import (
     CheckpointEvent,
     Encoding,
+    ExpiredEvent,
     FeedEvent,
     PeerEvent,
     RecordEvent,
     ResetEvent,
     RetractedEvent,
     SkippedEvent,
+    SupersededEvent,
     record_event,
 )
 from api.feeds.names import belongs_to
@@ -53,6 +62,17 @@ CACHE_BYTES_MAX = 8 * 1024 * 1024
 
 # Chunks with a longer key are not cached.
 KEY_CHARS_MAX = 2_000
+
+# This many chunks can be found by their content. One delivery needs an entry for each encoding in use, and an
+# entry can take tens of kilobytes.
+CONTENTS_MAX = 64
+
+# Feeds that lack at most this many records share one read of them all. Each then filters it, which for so few
+# is cheaper than a read through the store's indexes.
+NEWS_MAX = 32
+
+# A chunk with a retraction or a clear is shared for this long, which is enough for one delivery to all.
+ENDING_SHARED_MS = 1_000
 
 # The memory of a cache entry beyond its data.
 CHUNK_OVERHEAD_BYTES = 500
@@ -85,15 +105,56 @@ class FeedPosition(Struct, frozen=True, gc=False):
     # See `Position.picks`. Once the client has read that far, they are empty and 0.
     picks: tuple[int, ...] = ()
     picks_until: int = 0
-    # Here because the position is part of the key of a shared chunk.
-    hides_peers: bool = False
     # See `Position.skips`. Once the client has read past them, this is empty.
     skips: frozenset[int] = frozenset()
+
+
+class Interest(Struct, frozen=True, gc=False):
+    """What a client has asked for and may read."""
+
+    prefix: Prefix
+    names: NameFilter | None
+    hides_peers: bool
     # The prefixes of the grant, if the id alone does not tell whether they cover a record.
-    readable: tuple[str, ...] = ()
+    readable: tuple[str, ...]
+
+    def wants_record(self, node: Core, record: Record) -> bool:
+        return (
+            record.id.startswith(self.prefix)
+            and (not self.readable or may_read(node, record, self.readable))
+            and (not self.names or belongs_to(node, record, self.names))
+        )
+
+    def wants_notice(self, notice: Notice) -> bool:
+        event = notice.event
+        if isinstance(event, PeerEvent):
+            return not self.hides_peers
+        if self.readable and not covers_name(self.readable, event.id, notice.name):
+            return False
+        if self.names and not self.names.selects(event.id, notice.name, ends_check=notice.ends_check):
+            return False
+        return event.id.startswith(self.prefix)
 
 
-class Chunk(Struct, frozen=True, gc=False):
+class _Content(Struct, frozen=True, gc=False):
+    """What a feed has found after `position`. It determines the chunk, whichever `Interest` has led to it.
+
+    Attributes:
+        seqs, notices: the records and the notices that the feed wants.
+        last_seq, last_notice: how far it has looked.
+        lost: how many notices had left the buffer.
+    """
+
+    position: FeedPosition
+    encoding: Encoding
+    seqs: tuple[int, ...]
+    last_seq: int
+    notices: tuple[ExpiredEvent | SupersededEvent | PeerEvent, ...]
+    last_notice: int
+    lost: int
+
+
+class Chunk(Struct, frozen=True, weakref=True):
     """One write to a client.
 
     Attributes:
@@ -101,7 +162,7 @@ class Chunk(Struct, frozen=True, gc=False):
         position: the client's, after this write.
         valid_until_ms: until when the chunk may be served from the cache, in Unix milliseconds.
         oldest_ms: the earliest time stamp of its records and tombstones.
-        id, name: those of its record, if that is its only event.
+        valid_at_seq: if not 0, the chunk may be served from the cache only while this record is the newest.
     """
 
     data: bytes
@@ -109,11 +170,12 @@ class Chunk(Struct, frozen=True, gc=False):
     records: int
     valid_until_ms: int
     oldest_ms: int = 0
-    id: str = ""
-    name: str = ""
+    valid_at_seq: int = 0
 
 
-_Key = tuple[FeedPosition, Prefix, Encoding, NameFilter | None]
+_Key = tuple[FeedPosition, Interest, Encoding]
+
+_Arrivals = list[tuple[int, Record | None]]
 
 
 class ReplayStep(NamedTuple):
@@ -145,6 +207,10 @@ class ChunkCache:
         self._kept: LRUCache[_Key, Chunk] = LRUCache(
             CACHE_BYTES_MAX, getsizeof=lambda chunk: len(chunk.data) + CHUNK_OVERHEAD_BYTES
         )
+        # The references are weak, so that `CACHE_BYTES_MAX` bounds these chunks too.
+        self._by_content = WeakValueDictionary[_Content, Chunk]()
+        # The last read of `_news`: its seq, the newest seq and the time, and its result.
+        self._last_news: tuple[tuple[int, int, int], _Arrivals] | None = None
 
     def add_sources(self, sources: list[tuple[int, str]]) -> None:
         """Note new records, as pairs of seq and peer id (empty for a local post)."""
@@ -161,51 +227,68 @@ class ChunkCache:
         number, peer = self._sources[-1 - back]
         return (peer or "here") if number == seq else ""
 
-    def after(
-        self, position: FeedPosition, prefix: Prefix, encoding: Encoding, names: NameFilter | None
-    ) -> Chunk | None:
+    def after(self, position: FeedPosition, interest: Interest, encoding: Encoding) -> Chunk | None:
         """Return the chunk after `position`, or None if nothing is new."""
         if not self.is_shared or position.skips:  # they can be many, and the cache does not count its keys
-            return self._make(position, prefix, encoding, names)
-        if names and len(names.names) > 1 and position.seq + 1 == self.newest_seq:
-            # Feeds may have one name in common, and differ in others. They share the chunk of a new record.
-            chunk = self.after(position, prefix, encoding, None)
-            if chunk is not None and names.selects(chunk.id, chunk.name):
-                return chunk
-        key = position, prefix, encoding, names
+            found = self._find(position, interest, encoding)
+            return found and self._make(*found)
+        key = position, interest, encoding
         chunk = self._last[1] if self._last is not None and self._last[0] == key else self._kept.get(key)
-        if chunk is not None and self._node.wall_ms() < chunk.valid_until_ms:
+        if chunk is not None and self._is_valid(chunk):
             return chunk
-        chunk = self._make(position, prefix, encoding, names)
-        # The cache does not count its keys, and ntfy clients can make them long.
-        if chunk is not None and len(str(prefix)) + len(str(encoding)) + len(str(names)) <= KEY_CHARS_MAX:
-            self._kept[key] = chunk
-            self._last = key, chunk
+        if (found := self._find(position, interest, encoding)) is None:
+            return None
+        content, records = found
+        chunk = self._by_content.get(content)
+        if chunk is None or not self._is_valid(chunk):
+            if len(self._by_content) >= CONTENTS_MAX:
+                self._by_content.clear()
+            chunk = self._by_content[content] = self._make(content, records)
+            # The cache does not count its keys, and ntfy clients can make them long.
+            if len(str(interest)) + len(str(encoding)) <= KEY_CHARS_MAX:
+                self._kept[key] = chunk
+        self._last = key, chunk
         return chunk
 
-    def after_floor(
-        self, position: FeedPosition, prefix: Prefix, encoding: Encoding, names: NameFilter | None
-    ) -> Chunk | None:
+    def after_floor(self, position: FeedPosition, interest: Interest, encoding: Encoding) -> Chunk | None:
         """Like `after`, for a feed that has caught up and has a floor.
 
         Each such feed has another floor, but it rarely excludes a new record. So they can share one chunk.
         """
-        chunk = self.after(replace(position, floor_ms=0), prefix, encoding, names)
+        chunk = self.after(replace(position, floor_ms=0), interest, encoding)
         if chunk is None or chunk.oldest_ms < position.floor_ms:
-            return self.after(position, prefix, encoding, names)
+            return self.after(position, interest, encoding)
         return replace(chunk, position=replace(chunk.position, floor_ms=position.floor_ms))
+
+    def _is_valid(self, chunk: Chunk) -> bool:
+        return self._node.wall_ms() < chunk.valid_until_ms and chunk.valid_at_seq in (0, self.newest_seq)
 
     def clear(self) -> None:
         """Must be called on a retraction, since a chunk may hold the text."""
         self._kept.clear()
-        self._last = None
+        self._by_content.clear()
+        self._last = self._last_news = None
 
     def cursor(self, position: FeedPosition, start_ms: int = 0) -> str:
         return make_cursor(self._node.boot, position.seq, position.floor_ms, start_ms)
 
-    def _arrivals(
-        self, position: FeedPosition, prefix: Prefix, names: NameFilter | None
-    ) -> list[tuple[int, Record | None]]:
+    def _news(self, position: FeedPosition) -> _Arrivals | None:
+        """Return the arrivals of all topics after `position`, or None unless they are few and in memory."""
+        seq = position.seq
+        if not self.is_shared or not 0 < self.newest_seq - seq <= NEWS_MAX or seq < position.picks_until:
+            return None
+        # The time is part of the key because records expire.
+        key = seq, self.newest_seq, self._node.wall_ms()
+        if self._last_news is not None and self._last_news[0] == key:
+            return self._last_news[1]
+        if seq < self._node.reader.evicted_seq:
+            return None
+        arrived = self._arrivals(FeedPosition(seq, 0, 0), "", None)
+        if sum([len(record.raw) for _, record in arrived if record]) <= FEED_CHUNK_BYTES:
+            self._last_news = key, arrived
+        return arrived
+
+    def _arrivals(self, position: FeedPosition, prefix: Prefix, names: NameFilter | None) -> _Arrivals:
         """Return the candidates for a chunk. The last chunk reaches the newest record of any topic."""
         node = self._node
         seq, floor_ms = position.seq, 0 if position.floor_until else position.floor_ms
@@ -226,30 +309,35 @@ class ChunkCache:
             arrived += read(last_seq, 1) or [(self.newest_seq, None)]
         return arrived
 
-    def _make(
-        self, position: FeedPosition, prefix: Prefix, encoding: Encoding, names: NameFilter | None
-    ) -> Chunk | None:
-        node, floor_ms, quiet_until = self._node, position.floor_ms, position.quiet_until
-        arrived = self._arrivals(position, prefix, names)
-        notices, lost, notice = self.notices.after(position.notice, CHUNK_RECORDS)
+    def _find(
+        self, position: FeedPosition, interest: Interest, encoding: Encoding
+    ) -> tuple[_Content, dict[int, Record]] | None:
+        """Return the content of the next chunk and its records by seq, or None if nothing is new."""
+        arrived = self._news(position) or self._arrivals(position, interest.prefix, interest.names)
+        notices, lost, last_notice = self.notices.after(position.notice, CHUNK_RECORDS)
         if not arrived and not notices:
             return None
+        records = {
+            seq: record
+            for seq, record in arrived
+            if record is not None and seq not in position.skips and interest.wants_record(self._node, record)
+        }
+        last_seq = arrived[-1][0] if arrived else position.seq
+        wanted = tuple([each.event for each in notices if interest.wants_notice(each)]) if notices else ()
+        return _Content(position, encoding, tuple(records), last_seq, wanted, last_notice, lost), records
+
+    def _make(self, content: _Content, found: dict[int, Record]) -> Chunk:
+        node, position = self._node, content.position
+        floor_ms, quiet_until = position.floor_ms, position.quiet_until
         events: list[FeedEvent] = []
-        seq, records, size, valid_until_ms = position.seq, 0, 0, 1 << 62
+        records, size, valid_until_ms, valid_at_seq = 0, 0, 1 << 62, 0
         floor_until, time = position.floor_until, position.start or floor_ms
         backlog, oldest_ms = self.backlog, 1 << 62
         start_ms = position.start_ms
-        skips = position.skips
         if floor_until == UNTIL_READY and not backlog.is_growing:
             floor_until = backlog.last_seq
             floor_ms = floor_ms if floor_until else 0
-        for seq, record in arrived:
-            if record is None or not record.id.startswith(prefix) or seq in skips:
-                continue
-            if position.readable and not may_read(node, record, position.readable):
-                continue
-            if names and not belongs_to(node, record, names):
-                continue
+        for seq, record in found.items():
             time_stamp = record.time_stamp
             if time_stamp < floor_ms and not 0 < floor_until < seq:
                 continue
@@ -259,7 +347,9 @@ class ChunkCache:
                 oldest_ms = time_stamp
             cursor = f"{node.boot}.{seq}.{time}"
             if record.is_tombstone or (record.label and ending_of(record)):
-                valid_until_ms = 0  # whether a phone gets this depends on messages that are yet to come
+                # Whether a phone gets this depends on later messages, which may yet arrive or expire.
+                valid_until_ms = min(valid_until_ms, node.wall_ms() + ENDING_SHARED_MS)
+                valid_at_seq = self.newest_seq
             if record.is_tombstone:
                 if seq > quiet_until:
                     events.append(RetractedEvent(record.id, record.time_stamp, cursor))
@@ -271,20 +361,23 @@ class ChunkCache:
             size += event.size
             if size >= FEED_CHUNK_BYTES:
                 break
-        if notices:
+        else:
+            seq = content.last_seq
+        if content.lost or content.notices:
             cursor = f"{node.boot}.{seq}.{time}"
-            if lost:
-                events.append(SkippedEvent(lost, cursor))
-            wanted = [each.event for each in notices if _is_wanted(each, prefix, names, position)]
-            events += [replace(each, cursor=cursor) for each in wanted]
+            if content.lost:
+                events.append(SkippedEvent(content.lost, cursor))
+            events += [replace(each, cursor=cursor) for each in content.notices]
         if 0 < floor_until <= seq:
             floor_ms = floor_until = 0
         quiet_until = quiet_until if seq < quiet_until else 0
         if start_ms and not backlog.reaches_past(seq):
             start_ms = 0
-        end = FeedPosition(seq, floor_ms, notice, quiet_until, floor_until, position.start, start_ms)
+        end = FeedPosition(
+            seq, floor_ms, content.last_notice, quiet_until, floor_until, position.start, start_ms
+        )
         end = _carry_over(position, end)
-        return Chunk(encoding.encode(events), end, records, valid_until_ms, oldest_ms, *_id_and_name(events))
+        return Chunk(content.encoding.encode(events), end, records, valid_until_ms, oldest_ms, valid_at_seq)
 
 
 class Feed:
@@ -311,6 +404,7 @@ class Feed:
         self.names = names
         self.readable = readable
         is_cut_in_name = any(each and not each.endswith("/") for each in readable)
+        self._interest = Interest(prefix, names, readable != ALL, readable if is_cut_in_name else ())
         self.watch: Watch | None = None  # set by `Reader.attach`
         self._encoding = encoding
         self._has_floor = start.floor_ms >= SHARED_FLOOR_MS_MIN and not start.floor_until
@@ -328,9 +422,7 @@ class Feed:
             start.start_ms if chunks.backlog.reaches_past(start.after_seq) else 0,
             start.picks,
             start.picks_until,
-            readable != ALL,
             start.skips,
-            readable if is_cut_in_name else (),
         )
         self._start_ms = start.start_ms
         self._fill = blank.encode(), digits.encode()
@@ -384,9 +476,9 @@ class Feed:
             return None
         self._skip()
         if self._has_floor and self._has_caught_up and chunks.is_shared:
-            chunk = chunks.after_floor(self._position, self.prefix, self._encoding, self.names)
+            chunk = chunks.after_floor(self._position, self._interest, self._encoding)
         else:
-            chunk = chunks.after(self._position, self.prefix, self._encoding, self.names)
+            chunk = chunks.after(self._position, self._interest, self._encoding)
         if chunk is not None:
             if len(chunk.data) > bytes_max:
                 self.is_behind = True
@@ -438,29 +530,9 @@ def may_read(node: Core, record: Record, readable: tuple[str, ...]) -> bool:
 
 
 def _carry_over(position: FeedPosition, end: FeedPosition) -> FeedPosition:
-    """Return `end` with the rights of `position`, and with its skips and picks unless it has passed them."""
-    if position.hides_peers or position.readable:
-        end = replace(end, hides_peers=position.hides_peers, readable=position.readable)
+    """Return `end` with the skips and picks of `position`, unless it has passed them."""
     if position.skips and end.seq < max(position.skips):
         end = replace(end, skips=position.skips)
     if end.seq < position.picks_until:
         end = replace(end, picks=position.picks, picks_until=position.picks_until)
     return end
-
-
-def _id_and_name(events: list[FeedEvent]) -> tuple[str, str]:
-    """Return `Chunk.id` and `Chunk.name`."""
-    if len(events) == 1 and isinstance(event := events[0], RecordEvent):
-        return event.id, name_in(event.id, event.attributes.get("series", ""))
-    return "", ""
-
-
-def _is_wanted(notice: Notice, prefix: Prefix, names: NameFilter | None, position: FeedPosition) -> bool:
-    event = notice.event
-    if isinstance(event, PeerEvent):
-        return not position.hides_peers
-    if position.readable and not covers_name(position.readable, event.id, notice.name):
-        return False
-    if names and not names.selects(event.id, notice.name, ends_check=notice.ends_check):
-        return False
-    return event.id.startswith(prefix)

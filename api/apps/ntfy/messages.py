@@ -178,8 +178,7 @@ def _name_of(last: str) -> str:
     return last if is_name(last) else sha256(last.encode()).hexdigest()[:32]
 
 
-@dataclass(frozen=True, slots=True)
-class Filter:
+class Filter(msgspec.Struct, frozen=True):
     """A message must have one of the `priorities` and all `tags`. An empty field matches every message."""
 
     id: str = ""
@@ -204,11 +203,14 @@ class MessageEncoding:
 
     `base_url` is the node as the reader sees it. As a field it is part of the key under which feeds share
     their bytes, so nobody gets a link that was built from another reader's Host.
+
+    `topics` is not part of that key. A feed passes on only ids under `prefixes`, and for an id that two
+    subscriptions both get, both have its topic or neither has.
     """
 
     form: Form
-    topics: tuple[str, ...]
-    wanted: Filter = Filter()
+    topics: tuple[str, ...] = field(compare=False)
+    wanted: Filter = field(default_factory=Filter)
     series: NtfySeries | None = field(default=None, repr=False)
     polls: bool = False
     base_url: str = ""

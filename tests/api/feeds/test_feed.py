@@ -43,7 +43,7 @@ def following(node: Node, since: str = "all", prefix: str = "") -> tuple[ChunkCa
 async def test_readers_at_one_place_get_the_same_bytes() -> None:
     """Clients at the same position share one chunk in memory.
 
-    It is made once for each format and each id prefix.
+    It is made once for each format, even if their id prefixes differ.
     """
     node = make_node()
     post(node, "x", "a")
@@ -54,10 +54,8 @@ async def test_readers_at_one_place_get_the_same_bytes() -> None:
     )
     one, two, three = first.next_chunk(), second.next_chunk(), other.next_chunk()
     assert one is not None
-    assert one is two
-    assert three is not None
-    assert one is not three
-    assert one.data == three.data == text_frame(b"x")
+    assert one is two is three
+    assert one.data == text_frame(b"x")
 
 
 @pytest.mark.heavy
@@ -74,10 +72,11 @@ async def test_chunks_are_shared_up_to_a_memory_limit() -> None:
         for _ in range(chunks_max - 1):
             post(node, "x" * RAW_BYTES_MAX)
         post(node, "x" * (RAW_BYTES_MAX - chunks_max * spare + more))
-        made, later = list(iter(feed.next_chunk, None)), Feed(chunks, Position(), "", RawFrameEncoding())
-        assert (later.next_chunk() is not made[0], len(made)) == (made_anew, chunks_max)
+        made = [chunk.data for chunk in iter(feed.next_chunk, None)]
+        later = Feed(chunks, Position(), "", RawFrameEncoding())
+        assert (later.next_chunk().data is not made[0], len(made)) == (made_anew, chunks_max)
         assert sum(
-            chunk is not one for chunk, one in zip(iter(later.next_chunk, None), made[1:], strict=True)
+            chunk.data is not one for chunk, one in zip(iter(later.next_chunk, None), made[1:], strict=True)
         ) == (
             (chunks_max - 1) * made_anew  # each new chunk pushes the next one out of the cache
         )
