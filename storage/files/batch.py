@@ -2,15 +2,20 @@
 
 import os
 from collections.abc import Generator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
 from storage import system
-from storage.files.blob import BYTES_NAME, WHOLE_NAME
+from storage.files.blob import BYTES_NAME, WHOLE_NAME, save
 
 # From this many blobs on, one `syncfs` is used instead of two syncs for each. On ext4 that stores 250 blobs
 # of 4 KiB six times as fast, and takes 30 % off `send` of 2,000 such files to two nodes (measured).
 SYNCFS_BLOBS_MIN = 16
+
+# Without `syncfs`, this many syncs run concurrently, so that the file system can serve them with one commit.
+# One after the other, those of a full batch would outlast a client's timeout on a slow disk.
+_SYNCERS = ThreadPoolExecutor(16, "sync")
 
 
 def save_whole(blobs: Sequence[tuple[Path, bytes]]) -> None:
@@ -64,11 +69,5 @@ def _synced(parent: Path, folders: list[str], count: int) -> Generator[None]:
             os.close(fd)
         return
     yield
-    for folder in folders:
-        fd = system.open_file(f"{folder}/{BYTES_NAME}", os.O_WRONLY)
-        try:
-            system.flush(fd, data_only=True)
-        finally:
-            os.close(fd)
-    for path in (*map(Path, folders), parent):
-        system.sync_directory(path)
+    list(_SYNCERS.map(save, [Path(folder, BYTES_NAME) for folder in folders]))
+    list(_SYNCERS.map(system.sync_directory, [*map(Path, folders), parent]))

@@ -11,7 +11,7 @@ after the data chunks and handled like them. All methods block; several threads 
 import os
 import threading
 import time
-from collections.abc import Generator
+from collections.abc import Collection, Generator
 from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
@@ -216,10 +216,11 @@ def save(path: Path) -> None:
         system.flush(fd, data_only=True)
 
 
-def mark_whole(folder: Path) -> None:
-    """Sync the data first, so that `whole` never survives a crash without it."""
+def mark_whole(folder: Path, synced: Collection[str] = ()) -> None:
+    """First sync the files that are not in `synced`, so that `whole` never survives a crash without them."""
     for path in folder.iterdir():
-        save(path)
+        if path.name not in synced:
+            save(path)
     write_at(folder / WHOLE_NAME, 0, b"")
     system.sync_directory(folder)
 

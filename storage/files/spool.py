@@ -23,6 +23,9 @@ _NOTE_NAME = "note"
 # A smaller piece is hashed faster than it is handed to another thread.
 _BACKGROUND_BYTES_MIN = 256 * 1024
 
+# Saving the note takes two more syncs. While the disk is slower than the upload, it is saved only this often.
+_NOTE_EVERY_BYTES = 8 * FLUSH_BYTES
+
 _HASHERS = ThreadPoolExecutor(os.cpu_count(), "hash")
 _SYNCERS = ThreadPoolExecutor(thread_name_prefix="sync")
 
@@ -79,8 +82,11 @@ class Spool:
             self.sync()
         write_at(self.folder / BYTES_NAME, self.size, data)
         if self.size % FLUSH_BYTES + len(data) >= FLUSH_BYTES:
+            is_disk_behind = self._syncing is not None and not self._syncing.done()
             self._end_sync()
-            self._syncing = _SYNCERS.submit(self._sync, self.size + len(data), with_note=True)
+            size = self.size + len(data)
+            with_note = not is_disk_behind or size - (self._noted or 0) >= _NOTE_EVERY_BYTES
+            self._syncing = _SYNCERS.submit(self._sync, size, with_note=with_note)
         if self._hasher.size == self.size:
             if len(data) < _BACKGROUND_BYTES_MIN:
                 self._hasher.update(data)
@@ -150,10 +156,15 @@ class Spool:
     def finish(self, folder: Path) -> None:
         """Turn the upload into a complete, durable blob in `folder`."""
         self._end_sync()
+        path = self.folder / BYTES_NAME
+        synced = [_NOTE_NAME]
         if pages := self._hasher.pages():
             write_at(self.folder / PAGES_NAME, 0, b"".join(pages))
-        os.truncate(self.folder / BYTES_NAME, self.size)  # a failed write may have left more
-        mark_whole(self.folder)
+        if 0 < self._synced == self.size == path.stat().st_size:
+            synced.append(BYTES_NAME)
+        else:
+            os.truncate(path, self.size)  # a failed write may have left more
+        mark_whole(self.folder, synced)
         system.replace(self.folder, folder)
         self.folder = folder
         self._note = None

@@ -14,6 +14,8 @@ from tests.dashboard.conftest import OpenTab, Scheme, single
 from tests.dashboard.uploads import drop, says
 from tests.files import MIB, copy_on, put
 from tests.processes import ROOT, Cluster, cluster
+from tests.slow_disk import SlowDisk
+from tests.system.durable import durable_node, running
 from validator.manifest import FILE_TYPE
 
 pytestmark = pytest.mark.heavy
@@ -225,3 +227,15 @@ def test_an_opened_upload_runs_no_script(browser: Browser, demo: Cluster, text: 
     if type in ("text/html", "image/svg+xml"):
         assert [runs(path, guards[0]), runs(path, *guards)] == [False, True]
     node.ask("DELETE", path)
+
+
+def test_slices_grow_although_the_syncs_of_each_take_over_half_a_second(open_tab, tmp_path):
+    node = durable_node(tmp_path / "data")
+    node.prefix = SlowDisk(tmp_path / "trace", sync_ms=200).prefix
+    with running(node):
+        tab, methods = open_tab(node.wait_ready()), []
+        tab.page.on("request", lambda request: methods.append(request.method))
+        drop(tab, "a.bin", 4 * MIB - 1)
+        says(tab, "on 1/1 node")
+        tab.close()
+    assert methods.count("PATCH") <= 10  # Five are usual. The smallest slices would need 16.

@@ -3,6 +3,7 @@
 import hashlib
 import os
 import tempfile
+import threading
 import time
 from itertools import pairwise
 from pathlib import Path
@@ -173,3 +174,30 @@ def test_an_upload_is_hashed_again_after_a_sync_has_failed_in_the_background(tmp
     while spool.hash_more():
         pass
     assert spool.manifest("a", "text/plain") == MANIFEST
+
+
+def test_a_slow_disk_saves_the_note_of_an_upload_less_often(tmp_path, monkeypatch):
+    """Each sync here runs only once the spool waits for it, so the disk is always behind."""
+
+    def submit(work, *arguments, **options):
+        return SimpleNamespace(done=lambda: False, result=lambda: work(*arguments, **options))
+
+    monkeypatch.setattr("storage.files.spool.FLUSH_BYTES", 10)
+    monkeypatch.setattr("storage.files.spool._NOTE_EVERY_BYTES", 80)
+    monkeypatch.setattr("storage.files.spool._SYNCERS", SimpleNamespace(submit=submit))
+    noted = []
+    spool = Spool(tmp_path / "upload")
+    spool.create()
+    spool.save_note(lambda synced: noted.append(synced) or note(synced))
+    for _ in range(16):
+        spool.append(bytes(10))
+    spool.sync()
+    assert noted == [0, 10, 90, 160]
+
+
+def test_the_syncs_of_a_batch_overlap_without_syncfs(tmp_path, monkeypatch):
+    together = threading.Barrier(8, timeout=30)
+    monkeypatch.setattr("storage.system.can_syncfs", lambda _: False)
+    monkeypatch.setattr("storage.files.batch.save", lambda _: together.wait())
+    save_whole([(tmp_path / str(number), b"a") for number in range(16)])
+    assert len(list(tmp_path.glob("*/whole"))) == 16

@@ -10,6 +10,8 @@ const SLICE_BYTES = { least: 256 * 1024, most: 32 * 1024 * 1024 };
 const RETRY_MS = 1000;
 /** A request is repeated after this long. The smallest slice needs 33 s at 64 kbit/s. */
 const SILENCE_MS = 75_000;
+/** No slice grows once it takes this long, so the next one still ends well within SILENCE_MS. */
+const SLICE_MS_MAX = SILENCE_MS / 5;
 const WAIT_STATUSES = [408, 429, 502, 503, 504];
 
 /** A failure that may pass, so the upload waits. */
@@ -105,6 +107,7 @@ async function create(file, name, signal, replaces) {
 /** Send what the node lacks according to the headers `state`. Resolves to the path of the stored file. */
 async function sendSlices(file, path, state, signal, onProgress) {
   let size = SLICE_BYTES.least;
+  let quickest = Infinity;
   while (!state.has("content-location")) {
     const offset = Number(state.get("upload-offset"));
     const began = performance.now();
@@ -117,8 +120,12 @@ async function sendSlices(file, path, state, signal, onProgress) {
       throw error;
     }
     onProgress(Number(state.get("upload-offset")));
+    // Each request pays for a round trip and the node's syncs, which a smaller slice does not shorten.
+    // The quickest request shows that cost. It counts twice, because the syncs of a slow disk vary.
+    const took = performance.now() - began;
+    quickest = Math.min(quickest, took);
     size =
-      performance.now() - began < SLICE_MS
+      took < Math.min(SLICE_MS + 2 * quickest, SLICE_MS_MAX)
         ? Math.min(size * 2, SLICE_BYTES.most)
         : Math.max(size / 2, SLICE_BYTES.least);
   }
