@@ -24,7 +24,7 @@ CODE = Path(os.environ.get("DAYFLY_TEST_CODE", ROOT))
 LARGE = 9 * MIB
 
 # Before you raise a bound, try the operation on a `SlowDisk` with 200 ms. Then also change the table in
-# docs/reference/performance.md.
+# docs/reference/files.md.
 SYNCS_MAX = {
     "post": 1,
     "batch": 1,
