@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from cluster.address import WILDCARDS, format_address
+from node.http_client.advice import advice_for
 from node.inputs.names import plain
 from node.process.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, end
 from node.settings.sources import ConfigError, gather, read_setting
@@ -52,7 +53,9 @@ def check_health(flags: Mapping[str, Sequence[str]], file: Path | None, *, ready
         response = _get("/readyz" if ready else "/healthz", host, port, encrypted=encrypted)
     except OSError as error:
         why = error.strerror or error
-        end(f"no node answers at {format_address(host, port)} ({why})", EXIT_UNREACHABLE)
+        # An orchestrator starts the node, so nobody is to start another by hand.
+        advice = "" if isinstance(error, ConnectionRefusedError) else advice_for(error)
+        end(f"no node answers at {format_address(host, port)} ({why}){advice}", EXIT_UNREACHABLE)
     head, _, body = response.partition("\r\n\r\n")
     if head.split(" ")[1:2] != ["200"]:
         end(f"{format_address(host, port)} answers: {body.strip() or head or 'nothing'}", EXIT_REFUSED)

@@ -5,7 +5,8 @@ from urllib.parse import urlsplit
 import click
 
 from dayfly.running.local import LocalNode, is_elsewhere, reload_node, running_nodes
-from node.client.request import START_ADVICE, BadOption, node_url
+from node.client.request import BadOption, node_url
+from node.http_client.advice import START_ADVICE
 from node.http_client.errors import NodeUnreachable
 from node.inputs.names import plain
 

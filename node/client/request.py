@@ -17,6 +17,7 @@ import msgspec
 
 from cluster.address import is_loopback
 from node.client.http.trust import shared_context, trust_version
+from node.http_client.advice import RESET_ADVICE, advice_for
 from node.http_client.connection import basic_auth, http_connection, send_request
 from node.http_client.errors import DayflyError, NodeRefused, NodeUnreachable
 from node.http_client.retry_after import asked_pause_s
@@ -25,9 +26,6 @@ from node.settings.values import secret_text
 
 PORT_DEFAULT = 8080
 NODE_DEFAULT = f"http://127.0.0.1:{PORT_DEFAULT}"
-
-# Follows the cause if no node answers. `doctor` and a starting service cut it off, and give their own advice.
-START_ADVICE = "; start one with: dayfly up"
 
 # The limit for each read from the socket. A node can take 60 s to answer a post with `wait`.
 RESPONSE_TIMEOUT_S = 75.0
@@ -248,8 +246,9 @@ class NodeResponse:
             self.is_broken = True
             why = getattr(error, "strerror", None) or error
             kind = NodeSilent if isinstance(error, TimeoutError) else NodeUnreachable
+            advice = advice_for(error) if isinstance(error, OSError) else ""
             raise kind(
-                f"the response of {self.address.node} broke off or is not from a dayfly node ({why})"
+                f"the response of {self.address.node} broke off or is not from a dayfly node ({why}){advice}"
             ) from None
 
 
@@ -271,7 +270,7 @@ def connect(address: NodeAddress, connection: http.client.HTTPConnection) -> soc
         raise CertificateRefused(f"{why}; {fix}") from None
     except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
         why = "it closed the connection during the TLS handshake"
-        raise NodeUnreachable(f"no node answers at {address.label} ({why})") from None
+        raise NodeUnreachable(f"no node answers at {address.label} ({why}){RESET_ADVICE}") from None
     except ssl.SSLError:
         why = f"{address.node} does not answer in HTTPS; if it uses plain HTTP, write http:// in the address"
         raise NodeUnreachable(why) from None
@@ -335,7 +334,7 @@ def reconnect_as_local(connection: http.client.HTTPConnection) -> bool:
 def no_answer(address: NodeAddress, error: Exception) -> NodeUnreachable:
     why = getattr(error, "strerror", None) or error
     kind = NodeSilent if isinstance(error, TimeoutError) else NodeUnreachable
-    return kind(f"no node answers at {address.label} ({why}){START_ADVICE}")
+    return kind(f"no node answers at {address.label} ({why}){advice_for(error)}")
 
 
 def join_reasons(*reasons: str) -> str:

@@ -10,7 +10,8 @@ import click
 from cluster.keys.invitation import INVITATION_S_MAX
 from dayfly.cli.peer_words import old_disk_warning
 from dayfly.cli.reload import OTHER_USERS, choose
-from node.client.request import START_ADVICE, BadOption
+from node.client.request import BadOption
+from node.http_client.advice import START_ADVICE
 from node.http_client.errors import NodeUnreachable
 from node.inputs.duration import duration_s
 from node.inputs.names import plain

@@ -13,8 +13,9 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from dayfly.cli.connect.logins import Login, is_pinned, keep_copy, read_logins
-from dayfly.running.local import LocalNode, NotThatNode, listed_nodes, proved_connection
-from node.client.request import RESPONSE_TIMEOUT_S, START_ADVICE, CertificateChanged, NodeAddress, connect
+from dayfly.running.local import LocalNode, NotThatNode, listed_nodes, proved_connection, running_nodes
+from node.client.request import RESPONSE_TIMEOUT_S, CertificateChanged, NodeAddress, connect
+from node.http_client.advice import RESET_ADVICE, START_ADVICE
 from node.http_client.connection import fingerprint_of, http_connection, unverified_context
 from node.http_client.errors import NodeUnreachable
 
@@ -127,6 +128,8 @@ class _Connection(http.client.HTTPConnection):
         if address.node in address.proved and all(
             address.is_admin_of(node) for node in listed_nodes() if node.is_at(address.node)
         ):
+            if any(node.is_at(address.node) for node in running_nodes()):
+                raise NodeUnreachable(f"your node at {address.node} closed the connection{RESET_ADVICE}")
             raise NodeUnreachable(f"your node at {address.node} has stopped{START_ADVICE}")
         if login := address.login():
             return login_connection(login, self._timeout_s, address.ca, address.ip), login.token

@@ -27,7 +27,8 @@ from dayfly.cli.peer_words import Peers
 from dayfly.cli.service.starting import is_starting
 from dayfly.cli.table import wrapped
 from node.client import Client, NodeRefused, NodeUnreachable
-from node.client.request import NODE_DEFAULT, START_ADVICE
+from node.client.request import NODE_DEFAULT
+from node.http_client.advice import ANY_ADVICE
 from node.names.host_names import host_names
 from node.process.logs import logging_to_stderr
 from node.settings.config import Config
@@ -159,7 +160,8 @@ def _ask(client: Client, url: str) -> Responses:
             return Responses(str(refused), refused=refused.code)
         why = f"HTTP status {refused.status}"
     except NodeUnreachable as error:
-        return Responses(str(error).partition(START_ADVICE)[0])
+        advice = ANY_ADVICE.search(str(error))
+        return Responses(ANY_ADVICE.split(str(error))[0], advice=advice[0] if advice else "")
     return Responses(f"the program at {url} is not a dayfly node ({why})")
 
 

@@ -16,6 +16,7 @@ from dayfly.cli.reach_words import ISOLATED, listed
 from dayfly.cli.service.starting import STARTING
 from node.apps.alerts.members.monitor import STOPPED_FACTOR
 from node.apps.alerts.status.clocks import CLOCK_RISK
+from node.http_client.advice import RESET_ADVICE, START_ADVICE, TIMEOUT_ADVICE
 from node.process.terminal import EXIT_UNREACHABLE
 from node.schema.backlog import BEHIND_FIX, describe_backlog
 from node.system import shell_line
@@ -66,6 +67,13 @@ class Probe:
     error: str = ""
 
 
+_SILENCE_FIXES = {
+    START_ADVICE: "start a node with `dayfly up`, or give its address with --http",
+    TIMEOUT_ADVICE: "check the network and the load of its machine; if the node is frozen, restart it",
+    RESET_ADVICE: "try again, because it may have restarted, or read the node's log",
+}
+
+
 @dataclass(frozen=True, slots=True)
 class Responses:
     """What the node's HTTP API returned.
@@ -77,6 +85,7 @@ class Responses:
             addresses from beacons to their dial errors.
         health, ready: the status of `/healthz` and `/readyz`.
         refused: the error code, if the node refused the request.
+        advice: what other commands would advise, if no node answers.
     """
 
     error: str
@@ -85,6 +94,7 @@ class Responses:
     health: int = 200
     ready: int = 200
     refused: str = ""
+    advice: str = ""
     other_clusters: list[str] = field(default_factory=list[str])
     heard_in_vain: dict[str, str] = field(default_factory=dict[str, str])
     optional_joins: list[str] = field(default_factory=list[str])
@@ -139,7 +149,7 @@ def findings(facts: Facts) -> Iterator[Finding]:
     elif facts.is_starting:
         yield Finding("node", "bad", STARTING, "wait for that with: dayfly service start")
     elif node is None:
-        fix = "start a node with `dayfly up`, or give its address with --http"
+        fix = _SILENCE_FIXES.get(facts.responses.advice, "check the address, or give another with --http")
         yield Finding("node", "bad", facts.responses.error, fix)
         yield from _free_ports(facts)
     else:

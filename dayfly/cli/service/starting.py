@@ -6,7 +6,7 @@ import re
 from dayfly.cli.clock import now_ms
 from dayfly.cli.service.presence import running_pid, touch, touched_ms
 from dayfly.running.local import LocalNode, running_nodes
-from node.client.request import START_ADVICE
+from node.http_client.advice import ANY_ADVICE
 
 NAME = "dayfly"
 
@@ -39,12 +39,13 @@ def is_starting() -> bool:
 
 
 def without_second_start(message: str) -> str:
-    """Return an error's message. If the service is starting, that replaces the advice to start a node.
+    """Return an error's message. If the service is starting, that replaces its advice.
 
     A message that names only nodes on other machines stays as it is.
     """
-    causes, advice, _ = message.rpartition(START_ADVICE)
+    *parts, _ = ANY_ADVICE.split(message)
+    causes = "".join(parts)
     is_remote = "://" in causes and not _LOOPBACK_URL.search(causes)
-    if not advice or is_remote or not is_starting():
+    if not parts or is_remote or not is_starting():
         return message
-    return f"{causes.replace(START_ADVICE, '')}\n{STARTING}\n{WAIT_ADVICE}"
+    return f"{causes}\n{STARTING}\n{WAIT_ADVICE}"

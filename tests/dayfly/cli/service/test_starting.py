@@ -3,7 +3,8 @@
 import pytest
 
 from dayfly.cli.service import starting
-from node.client.request import START_ADVICE, NodeAddress, join_reasons, no_answer
+from node.client.request import NodeAddress, join_reasons, no_answer
+from node.http_client.advice import advice_for
 
 REMOTE = "https://nas.example:8080"
 
@@ -21,9 +22,13 @@ REMOTE = "https://nas.example:8080"
         (["http://127.0.0.1:8080", REMOTE], True),
     ],
 )
-def test_only_a_node_on_this_machine_is_taken_for_the_service(monkeypatch, urls, is_about_service):
+@pytest.mark.parametrize("error", [ConnectionRefusedError("refused"), TimeoutError("timed out")])
+def test_only_a_node_on_this_machine_is_taken_for_the_service(monkeypatch, urls, is_about_service, error):
     monkeypatch.setattr(starting, "is_starting", lambda: True)
-    message = join_reasons(*(str(no_answer(NodeAddress(url), OSError("refused"))) for url in urls))
+    message = join_reasons(*(str(no_answer(NodeAddress(url), error)) for url in urls))
     shown = starting.without_second_start(message)
-    assert (starting.STARTING in shown, START_ADVICE not in shown) == (is_about_service, is_about_service)
-    assert all(f"{url} (refused)" in shown for url in urls)
+    assert (starting.STARTING in shown, advice_for(error) not in shown) == (
+        is_about_service,
+        is_about_service,
+    )
+    assert all(f"{url} ({error})" in shown for url in urls)
