@@ -2,6 +2,10 @@
 
 A node locks its file while it runs. So a file without a lock is a killed node's, even if the pid was reused
 or belongs to another namespace.
+
+The file of a node that has ended is blanked and kept as a spare. The next node overwrites a spare in place,
+which needs no free block, so its commands find it on a full disk too. A disk that copies on write, such as
+btrfs, may still refuse that.
 """
 
 import hmac
@@ -21,6 +25,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from node.client.request import NodeAddress, NodeResponse, send
+from node.http_client.advice import advice_for
 from node.http_client.connection import http_connection, unverified_context
 from node.http_client.errors import NodeUnreachable
 from node.http_client.media_types import JSON
@@ -98,23 +103,29 @@ def registered(node: LocalNode) -> Generator[None]:
     try:
         with open(_create_locked(path), "wb") as file:
             file.write(msgspec.json.encode(node))
-            file.flush()
+            file.truncate()
             yield
     finally:
         with suppress(OSError):  # after the close, for Windows
-            path.unlink()
+            _retire(path)
 
 
 def _create_locked(path: Path) -> int:
     from storage import system  # a slow import, which client commands do not need
 
-    # Until it is locked, another process may take the new file for a killed node's, and remove it.
+    # Until it is locked, another process may take the new file for a killed node's, and retire it.
     for _ in range(20):
+        for spare in state_folder().glob("*.spare"):
+            if not path.exists() and os.access(spare, os.W_OK):
+                with suppress(OSError):  # Another node has just taken it.
+                    spare.rename(path)
         with ExitStack() as undo, suppress(BlockingIOError):
             fd = system.open_file(path, os.O_RDWR | os.O_CREAT, 0o600)
             undo.callback(os.close, fd)
             system.lock(fd)
             if path.exists():
+                with suppress(OSError):  # The mode of a spare may have changed. FAT has no modes.
+                    system.set_mode(fd, 0o600)
                 undo.pop_all()
                 return fd
         time.sleep(0.01)
@@ -122,7 +133,7 @@ def _create_locked(path: Path) -> int:
 
 
 def running_nodes() -> list[LocalNode]:
-    """Return this user's nodes, by name. Remove the files of killed ones."""
+    """Return this user's nodes, by name. Retire the files of killed ones."""
     return _nodes(_read_if_running)
 
 
@@ -148,18 +159,29 @@ def _read(path: Path) -> bytes:
 
 
 def _read_if_running(path: Path) -> bytes:
-    from storage import system
-
     data = _read(path)
-    fd = system.open_file(path, os.O_RDWR)  # NFS locks only what is open for writing
     try:
-        system.lock(fd)
-        path.unlink()  # under the lock, which `_create_locked` counts on
+        _retire(path)
     except BlockingIOError:
         return data
-    finally:
-        os.close(fd)
     return b""
+
+
+def _retire(path: Path) -> None:
+    """Turn a node's file into a spare, or else remove it. Raises BlockingIOError if the node still runs."""
+    from storage import system
+
+    # NFS locks only what is open for writing.
+    with open(system.open_file(path, os.O_RDWR), "r+b", buffering=0) as file:
+        system.lock(file.fileno())
+        size = path.stat().st_size  # This raises if another process has retired the file meanwhile.
+        # The file leaves under the lock, which `_create_locked` counts on.
+        if size:  # An empty file has no block to keep.
+            with suppress(OSError):
+                file.write(b" " * size)
+                path.rename(state_folder() / f"{path.stem}.spare")
+                return
+        path.unlink()
 
 
 def is_elsewhere(node: LocalNode) -> bool:
@@ -235,13 +257,14 @@ def proved_connection(node: LocalNode, timeout_s: float = RESPONSE_S_MAX) -> htt
         connection.connect()
         if _has_certificate(connection.sock, node) and _knows_token(connection, node):
             if connection.sock is None:
-                raise OSError("it is stopping")
+                raise ConnectionResetError("it is stopping")
             return connection
     except (ConnectionRefusedError, ssl.SSLError, http.client.HTTPException, msgspec.DecodeError):
         pass
     except OSError as error:
         connection.close()
-        raise NodeUnreachable(f"{node} does not answer ({error.strerror or error})") from None
+        why = error.strerror or error
+        raise NodeUnreachable(f"{node} does not answer ({why}){advice_for(error)}") from None
     connection.close()
     raise NotThatNode(
         f"{node} is not at that address from here; run the command in its container or network namespace"
@@ -262,6 +285,6 @@ def _knows_token(connection: http.client.HTTPConnection, node: LocalNode) -> boo
     connection.request("GET", f"/v1/admin/proof?challenge={challenge}")
     with connection.getresponse() as response:
         if response.status in (429, 503):
-            raise OSError("it is overloaded")
+            raise TimeoutError("it is overloaded")
         given = msgspec.json.decode(response.read(1024), type=dict[str, str]).get("proof", "")
     return hmac.compare_digest(given.encode(), proof(node.token, challenge, host, port).encode())
