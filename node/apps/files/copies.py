@@ -172,11 +172,6 @@ class Copies:
             self._swarm.uploaded(content.availability)
             self._changed(content)
 
-    async def recover(self, content: Content, folder: Path) -> None:
-        """Adopt a blob found after a restart, or delete it if it is not needed."""
-        blob = Blob(folder, content.manifest)
-        await self._adopt(content, blob, await self.on_disk(blob.recover))
-
     async def revive(self, keys: Sequence[bytes]) -> None:
         """Put the kept bytes of files back into use, if their records are loaded."""
         for start in range(0, len(keys), HAND_OFF_BLOBS):
