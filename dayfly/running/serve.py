@@ -4,7 +4,9 @@ Start: load the journal, bind the client ports, start the node, then serve clien
 links, then the journal, so that records that were just posted still reach peers.
 """
 
+import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -24,6 +26,8 @@ from storage import JournalStore, StoreUnusable
 from validator import Validator
 
 _log = Logger("dayfly.node")
+
+UTC_FILE = "/usr/share/zoneinfo/Etc/UTC"
 
 # For HTTP and the links. We promise a stop within 5 s; Docker and others kill after 10 s.
 NODE_STOP_S = 4.0
@@ -88,6 +92,19 @@ def _warn_of_memory(config: Config) -> None:
         _log.warning(f"{shortage.found}; {shortage.fix}")
 
 
+def _warn_of_utc_file() -> None:
+    """Warn if a mount on /etc/localtime has replaced the file of UTC with another zone."""
+    with suppress(OSError):
+        # The last line of a zone's file is its rule, such as UTC0 or CET-1CEST,M3.5.0,M10.5.0/3 (RFC 8536).
+        rule = Path(UTC_FILE).read_bytes().removesuffix(b"\n").rpartition(b"\n")[2]
+        if re.fullmatch(rb"[ -~]+", rule) and not re.fullmatch(rb"[A-Z]+0", rule):
+            _log.warning(
+                f"{UTC_FILE} holds another zone, as after a mount on /etc/localtime. Schedules in UTC are "
+                "read in real UTC; give `dayfly expect --cron` the --tz of its job, and set TZ instead of "
+                "that mount"
+            )
+
+
 async def _open_journal(
     config: Config,
     data_dir: Path,
@@ -122,6 +139,7 @@ async def _run(node: Node, host: Host) -> float:
         await _start_node(nursery, node)
         if node.config.data_dir is None:  # It comes this late so that a refused start prints only its cause.
             _warn_of_memory(node.config)
+        _warn_of_utc_file()
         host.after_start(node, nursery)
         started.set()
         await host.stopping.wait()

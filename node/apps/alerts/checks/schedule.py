@@ -32,6 +32,9 @@ _MACROS: Final = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
 }
+# These names share one file, to which a container's /etc/localtime links. A mount on /etc/localtime replaces
+# that file with the host's zone, so it is never read.
+_UTC_NAMES: Final = re.compile("(Etc/)?(UTC|UCT|Universal|Zulu)")
 # Three or more fields, of which the first is a minute, and no time of day.
 _LIKE_CRON: Final = re.compile(r"[0-9*,/-]+( [^ :]+){2,}")
 
@@ -142,8 +145,10 @@ def span_error(what: str, span_ms: int) -> str:
 def _zone(name: str) -> tzinfo:
     from zoneinfo import ZoneInfo  # it loads `sysconfig`, which only a node with a calendar needs
 
+    if not name or _UTC_NAMES.fullmatch(name):
+        return UTC
     # `zoneinfo` recurses once for each slash, so a long name could exhaust the stack.
     if len(name) <= _ZONE_CHARS_MAX:
         with suppress(KeyError, ValueError, OSError):
-            return ZoneInfo(name) if name else UTC
+            return ZoneInfo(name)
     raise ValueError(f"tz: there is no zone {name[:_ZONE_CHARS_MAX]!r}; write one such as Europe/Berlin")

@@ -8,7 +8,9 @@ import pytest
 
 from dayfly import Client
 from dayfly.cli.series import wrapped
+from node.apps.alerts.checks.schedule import Schedule
 from tests.dayfly.commands import dayfly, on_terminal
+from tests.processes import cluster
 
 
 @pytest.mark.parametrize(
@@ -87,3 +89,19 @@ def test_a_check_that_has_only_started_is_listed_without_a_last_report(node):
     assert node.ask("POST", "/v1/ping/new/job/start?create=1").status == 201
     shown = on_terminal("list", "--waiting", "--prefix", "new/", "--node", node.url)
     assert " ".join(shown.splitlines()[1].split()) == "new/job up due in 25h never every 25 h"
+
+
+def test_a_mounted_zone_does_not_shift_a_schedule_in_utc(mount_zone):
+    mount_zone("Europe/Berlin")
+    for name in ("Etc/UTC", "UTC", "Etc/Universal", ""):
+        assert Schedule(cron="27 11 * * *", grace_ms=60_000, tz=name).due_ms(0) == (11 * 60 + 28) * 60_000
+
+
+@pytest.mark.parametrize(("zone", "count"), [("Europe/London", 1), ("Etc/UTC", 0)])
+def test_a_node_says_once_that_its_utc_file_holds_another_zone(zone, count):
+    with cluster() as nodes:
+        nodes.constants["dayfly.running.serve.UTC_FILE"] = str(files("tzdata.zoneinfo").joinpath(zone))
+        node = nodes.add(multicast=False).wait_ready()
+        Client(node.url).expect("z/u", cron="30 4 * * *", tz="UTC")
+        node.wait_logged("node up")
+        assert node.log.read_text().count("holds another zone") == count
