@@ -470,6 +470,14 @@ def user_id() -> int | None:
         return os.geteuid()
 
 
+def group_id() -> int | None:
+    """Return the effective gid, or None where files have none."""
+    if sys.platform == "win32":
+        return None
+    else:
+        return os.getegid()
+
+
 def is_login_owner(path: "Path") -> bool:
     """Return whether the user who logged in owns `path`, also after `su`. Raises OSError, KeyError."""
     if sys.platform == "win32":

@@ -18,7 +18,7 @@ from storage.base import (
     candidates_of,
     durability_of,
 )
-from storage.data_dir import PEERS_NAME, DataDir, StoreUnusable
+from storage.data_dir import JOURNAL_NAME, PEERS_NAME, DataDir, StoreUnusable
 from storage.durability import Durability, JournalReport, Writer
 from storage.index import Index, IndexWindow
 from storage.journal.restore import OnProgress
@@ -30,6 +30,7 @@ from storage.peer_file import read_peers, write_peers
 from storage.reader import StoreReader
 
 __all__ = [
+    "JOURNAL_NAME",
     "PEERS_NAME",
     "READ_BYTES",
     "DataDir",

@@ -21,6 +21,7 @@ from node.client import BadOption, Client, NodeRefused
 from node.client.request import secret_option
 from node.client.selection import Selection
 from node.inputs.names import UNSAFE
+from node.installation import extras_advice
 from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end, tell
 from node.settings.certificates import trusting
 
@@ -105,8 +106,7 @@ def bridge(
         name = protocol
     _check(topics, name)
     if find_spec(_MODULES[protocol]) is None:
-        fix = f"install it in a clone with: pipx install --force '.[{protocol}]'"
-        end(f"the bridge needs the extra [{protocol}]; {fix}", EXIT_USAGE)
+        end(f"the bridge needs the extra [{protocol}]; {extras_advice(protocol)}", EXIT_USAGE)
     from dayfly.bridges.rules import feed_prefix
     from dayfly.bridges.sink import BridgeError
     from dayfly.cli.watch_run import run_watch

@@ -16,6 +16,7 @@ from dayfly.cli.clock import now_ms
 from dayfly.cli.options import node_options
 from node.client import BadOption, Client
 from node.client.request import secret_option
+from node.installation import extras_advice
 from node.process.terminal import EXIT_USAGE, end, tell, warn
 from node.settings.certificates import trusting
 from node.settings.targets import BUCKET_OPTIONS, parse_target
@@ -148,7 +149,7 @@ def _bucket_url(given: str | None, variable: str) -> str | None:
 def _require_extras(*, needs_buckets: bool) -> None:
     modules = {"amqp": "pika", "s3": "obstore"} if needs_buckets else {"amqp": "pika"}
     if missing := [extra for extra, module in modules.items() if find_spec(module) is None]:
-        fix = f"install it in a clone with: pipx install --force '.[{','.join(modules)}]'"
+        fix = extras_advice(",".join(modules))
         end(f"the encoder needs the extra [{','.join(missing)}]; {fix}", EXIT_USAGE)
 
 

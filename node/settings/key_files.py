@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from node.inputs.text import NotText, decode
+from node.installation import in_image
 from node.settings.folders import sudo_problem
-from node.system import NONBLOCKING, user_id
+from node.system import NONBLOCKING, group_id, user_id
 
 if TYPE_CHECKING:
     from cluster.keys.cluster_key import ClusterKey
@@ -17,14 +18,17 @@ if TYPE_CHECKING:
 # Enough for eight keys with long comments.
 CLUSTER_KEY_FILE_BYTES_MAX = 16 * 1024
 
-_MOUNTED = (
-    "; if the file is a mounted secret, set `defaultMode: 0400` and `fsGroup` in Kubernetes,"
-    " or `mode: 0440` and `gid` in Docker Swarm"
-)
-
 
 class KeyFileError(ValueError):
     """The message names the file, the cause and the fix."""
+
+
+def _mounted_advice() -> str:
+    return (
+        "; if the file is a mounted secret, set `defaultMode: 0400` and `fsGroup` in Kubernetes,"
+        " or `mode: 0440` and `gid` in Docker Swarm; with Docker Compose or a mounted file,"
+        f" type on the host: sudo chown root:{group_id()} FILE && sudo chmod 640 FILE"
+    )
 
 
 def access_problem(path: Path, status: os.stat_result, user: int | None, *, public: bool = False) -> str:
@@ -39,7 +43,7 @@ def access_problem(path: Path, status: os.stat_result, user: int | None, *, publ
     owner, mode = status.st_uid, stat.S_IMODE(status.st_mode)
     if owner not in (user, 0):
         foreign = f"{path} belongs to another user (uid {owner}); as root, type: chown {user} {path}"
-        return sudo_problem(path) or foreign
+        return sudo_problem(path) or foreign + (_mounted_advice() if in_image() else "")
     # Usually the file belongs to this user, and nobody else may open it. If it belongs to root, its group may
     # read it, too. Kubernetes, Docker Swarm and systemd hand over secrets in this way, and a program cannot
     # change the mode. PostgreSQL has the same rule.
@@ -47,7 +51,7 @@ def access_problem(path: Path, status: os.stat_result, user: int | None, *, publ
         return ""
     safe = "644" if public else "600" if owner == user else "640"
     problem = f"other users can open {path} (mode {mode:04o}); type: chmod {safe} {path}"
-    return problem if owner or public else problem + _MOUNTED
+    return problem + _mounted_advice() if in_image() or not (owner or public) else problem
 
 
 def everybody_can_read(mode: int) -> bool:
@@ -87,7 +91,7 @@ def open_secret(
             raise KeyFileError(f"{path} is not a file") from None
         if (user := user_id()) is None:
             raise KeyFileError(f"this user has no permission to read {path}") from None
-        raise KeyFileError(f"user {user} has no permission to read {path}{_MOUNTED}") from None
+        raise KeyFileError(f"user {user} has no permission to read {path}{_mounted_advice()}") from None
     except OSError as error:
         raise KeyFileError(f"{path}: {error.strerror}") from None
 
@@ -111,7 +115,10 @@ def read_cluster_key_file(path: Path) -> "tuple[ClusterKey, ...]":
     """Raises KeyFileError."""
     from cluster.keys.cluster_key import KeyTextError, parse_cluster_keys
 
-    text = read_key_text(path, CLUSTER_KEY_FILE_BYTES_MAX, f"dayfly keygen -o {path}")
+    make = f"dayfly keygen -o {path}"
+    if in_image():
+        make = "docker run --rm IMAGE keygen > FILE on the host, and mount that file"
+    text = read_key_text(path, CLUSTER_KEY_FILE_BYTES_MAX, make)
     try:
         return parse_cluster_keys(text)
     except KeyTextError as error:

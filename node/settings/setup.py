@@ -2,6 +2,10 @@
 
 Each set-up has a new folder for its keys, and takes effect when `dayfly.toml`, which names them, is renamed
 into place. So a crash leaves either the earlier set-up or the new one.
+
+In the container image, DAYFLY_DATA_DIR wins over any data directory that a set-up could name, so the set-up
+takes that one. The image does not set XDG_CONFIG_HOME itself: if it did, an earlier image would not find the
+settings in the same volume, and would start the node open.
 """
 
 import json
@@ -18,6 +22,7 @@ import ifaddr
 
 from cluster.keys.cluster_key import ClusterKey
 from node import system as machine
+from node.installation import in_debian_package, in_image
 from node.names.host_names import host_names
 from node.process.clock import system_wall_ms
 from node.settings.certificates import CERTIFICATE_FILE, PEM_BYTES_MAX
@@ -25,9 +30,10 @@ from node.settings.config import Config, load
 from node.settings.folders import ForeignHome, config_folder, data_folder, for_writing
 from node.settings.key_files import KeyFileError, open_secret
 from node.settings.self_signed import new_private_key, self_signed
-from node.settings.sources import FILE_NAME, ConfigError, gather, standing_file
+from node.settings.sources import FILE_NAME, SHARED_FOLDER, ConfigError, gather, read_setting, standing_file
+from node.settings.table import SETTINGS
 from node.settings.values import down_after_s
-from storage import system
+from storage import JOURNAL_NAME, system
 from storage.data_dir import replace_file
 
 KEY_FILE, PRIVATE_KEY_FILE = "cluster.key", "https.key"
@@ -35,6 +41,8 @@ KEY_FILE, PRIVATE_KEY_FILE = "cluster.key", "https.key"
 USUAL_DOWN_AFTER = "30s"
 
 _HEADER = "# The settings of `dayfly up` for this user. `dayfly up --help` describes them.\n"
+
+_NEW_VOLUME = "To leave its cluster, use a new volume: --force would take the records along"
 
 Value = str | bool | Sequence[str]
 
@@ -54,12 +62,16 @@ class Watching(NamedTuple):
 
 
 class Setup(NamedTuple):
-    """`earlier` is where the settings that `force` has replaced or overruled are now."""
+    """`earlier` is where the settings that `force` has replaced or overruled are now.
+
+    `overruling` are the environment variables that win over a setting in `file`.
+    """
 
     file: Path
     config: Config
     earlier: Path | None
     watching: Watching
+    overruling: list[str]
 
 
 def check_setup(*, force: bool = False) -> Path:
@@ -67,8 +79,7 @@ def check_setup(*, force: bool = False) -> Path:
     earlier = standing_file()
     if earlier is not None and not force:
         raise SetupError(
-            f"this machine is already set up in {earlier}, and nothing was changed\n"
-            "To start its node: dayfly up\nTo replace the set-up, and leave its cluster: add --force"
+            f"this machine is already set up in {earlier}, and nothing was changed\n{_ways_on(earlier)}"
         )
     try:
         file = standing_file(shared=False) or config_folder() / FILE_NAME
@@ -79,7 +90,45 @@ def check_setup(*, force: bool = False) -> Path:
         raise SetupError(str(error)) from None
     except RuntimeError:
         raise SetupError("this user has no home folder; set HOME") from None
+    is_in_volume = any(os.path.ismount(folder) for folder in file.parents[:-1])
+    if in_image() and not (os.environ.get("XDG_CONFIG_HOME") or is_in_volume):
+        raise SetupError(
+            "this container has no folder that keeps settings, and nothing was changed\n"
+            "Give this command and the node's container the same volume and this variable:\n"
+            "  --volume dayfly:/data --env XDG_CONFIG_HOME=/data"
+        )
+    if force and keeps_records():
+        raise SetupError(f"{image_data_dir()} holds a node's data, and nothing was changed\n{_NEW_VOLUME}")
     return file
+
+
+def _ways_on(earlier: Path) -> str:
+    """Return what a user can do about the settings that are in the way of a set-up."""
+    if in_image():
+        return f"To start its node, start its container.\n{_NEW_VOLUME}"
+    if is_system_service(earlier):
+        return (
+            "That is the system service's file; to close its node, set private = true there.\n"
+            "To start that node: sudo systemctl enable --now dayfly\n"
+            "To set up a node of this user instead: add --force"
+        )
+    return "To start its node: dayfly up\nTo replace the set-up, and leave its cluster: add --force"
+
+
+def is_system_service(file: Path) -> bool:
+    """Return whether these are the settings of the Debian package's unit, which reads no user's set-up."""
+    return in_debian_package() and file.parent == SHARED_FOLDER
+
+
+def image_data_dir() -> Path | None:
+    """Return the data directory that the container image fixes, or None outside the image."""
+    given = os.environ.get("DAYFLY_DATA_DIR")
+    return Path(given) if given and in_image() else None
+
+
+def keeps_records() -> bool:
+    """Return whether a set-up would take over the records of an earlier node."""
+    return (data_dir := image_data_dir()) is not None and os.path.exists(data_dir / JOURNAL_NAME)
 
 
 def write_setup(
@@ -100,6 +149,8 @@ def write_setup(
         hosts: names for clients, besides the machine's own.
     """
     file = check_setup(force=force)
+    if (fixed := image_data_dir()) is not None:
+        settings = {"data_dir": str(fixed), **settings}
     with _changing(file.parent), ExitStack() as undo:
         check_setup(force=force)  # again, under the lock
         folder, data_dir = _unused(file.parent / "keys"), _unused(data_folder() / "node")
@@ -139,7 +190,16 @@ def write_setup(
             raise
         with suppress(OSError):
             system.sync_directory(file.parent)
-    return Setup(file, config, earlier, watching)
+    return Setup(file, config, earlier, watching, _overruling(table))
+
+
+def _overruling(table: Mapping[str, Value]) -> list[str]:
+    return [
+        name
+        for setting in SETTINGS
+        for name in setting.envs
+        if setting.key in table and os.environ.get(name, table[setting.key]) != table[setting.key]
+    ]
 
 
 def _key_files(keys: Sequence[ClusterKey], config: Config) -> dict[str, bytes]:
@@ -217,7 +277,12 @@ def own_hosts(config: Config) -> list[str]:
     ips = [ip.ip for adapter in ifaddr.get_adapters() for ip in adapter.ips]
     # No URL can name a link-local IPv6 address, which has a scope.
     addresses = [ip if isinstance(ip, str) else ip[0] for ip in ips if isinstance(ip, str) or not ip[2]]
-    return [*host_names(socket.gethostname()), *sorted(config.http_host), *addresses]
+    return [*host_names(socket.gethostname()), *sorted(config.http_host | variable_hosts()), *addresses]
+
+
+def variable_hosts() -> frozenset[str]:
+    """Return the names in DAYFLY_HTTP_HOST, which wins over the settings file. Raises ConfigError."""
+    return frozenset(read_setting(gather({}, os.environ, Path(os.devnull)), "http_host"))
 
 
 def shared_hosts(config: Config, name: str = "") -> list[str]:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 from urllib.parse import SplitResult, parse_qsl, urlsplit
 
+from node.installation import extras_advice
 from node.settings.values import secret_text
 
 # Each needs a thread, and a bucket about 50 MB of memory.
@@ -50,8 +51,7 @@ def parse_target(text: str) -> Target:
     from importlib.util import find_spec
 
     if find_spec("obstore") is None:
-        fix = "install Dayfly with: pipx install --force '.[s3]' (or pip install '.[s3]')"
-        raise ValueError(f"{url.scheme}:// needs the extra [s3]; {fix}")
+        raise ValueError(f"{url.scheme}:// needs the extra [s3]; {extras_advice('s3')}")
     return Target(f"{url.scheme}://{url.netloc}{url.path}", url)
 
 

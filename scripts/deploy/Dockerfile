@@ -16,9 +16,14 @@ COPY ${LOCK} requirements.lock
 RUN /opt/dayfly/bin/pip install --no-cache-dir --require-hashes -r requirements.lock
 COPY . .
 RUN /opt/dayfly/bin/pip install --no-cache-dir --no-deps . \
-    && /opt/dayfly/bin/pip uninstall --yes setuptools pip
+    && /opt/dayfly/bin/pip uninstall --yes setuptools pip \
+    && echo image > /opt/dayfly/dayfly-installation
 
 FROM ${PYTHON}
+# Python's official images have no bytecode, and the node's user cannot write any. Without this step, each
+# health check would compile the standard library again.
+RUN python3 -m compileall -q -x '/(site-packages|ensurepip|idlelib|tkinter|turtledemo|tests?)/' \
+    "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=build /opt/dayfly /opt/dayfly
 # A number and not a name, because Kubernetes cannot check that a name is not root.
 RUN install --directory --owner=65532 --group=65532 --mode=0700 /data
@@ -26,6 +31,7 @@ USER 65532:65532
 VOLUME /data
 # These are variables and not arguments, so that `dayfly health` and `dayfly doctor` read the same values.
 # XDG_STATE_HOME is for the administrator's token, which `docker exec dayfly dayfly token ...` reads.
+# XDG_CONFIG_HOME is left to the user: an earlier image would lack it, and so open a node that `init` has closed.
 ENV PATH=/opt/dayfly/bin:$PATH \
     DAYFLY_HTTP=[::]:8080 \
     DAYFLY_PEER=[::]:7946 \

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 
 import pytest
 
@@ -42,6 +43,29 @@ START = "systemctl show --value -p InvocationID dayfly"
 """Prints another text after each start of the service."""
 
 
+def check_services_of_a_user(server, example):
+    """The page's lines work for an ordinary user, and so does each command for services."""
+    server.type("systemctl stop dayfly; useradd --create-home anna; systemctl start systemd-logind")
+    server.type("loginctl enable-linger anna; systemctl start user@$(id -u anna)")
+
+    def anna(lines, code=0):
+        session = "sudo -H -u anna env XDG_RUNTIME_DIR=/run/user/$(id -u anna)"
+        return server.type(f"{session} bash -ec {shlex.quote(f'exec 2>&1; cd; {lines}')}", code)
+
+    assert "add --force" in anna("dayfly init", code=1)
+    assert "runs at https://127.0.0.1:8080, as a service" in anna(example)
+    anna("echo hello > note.txt; dayfly send note.txt")
+    anna("timeout 60 sh -c 'until grep -rq hello Inbox; do sleep 1; done'")
+    assert "add --force" in server.type(f"{anna('dayfly invite').splitlines()[-1]} 2>&1", code=1)
+    for which in ("--inbox", ""):
+        anna(
+            "; ".join(
+                f"dayfly service {verb} {which}" for verb in ("restart", "stop", "start", "status", "remove")
+            )
+        )
+    server.type("systemctl start dayfly")
+
+
 def test_the_service_lives_its_whole_life(tmp_path):
     need("dpkg-deb", "pipx", "curl")
     with servers(tmp_path, *NAMES) as machines:
@@ -74,6 +98,8 @@ def test_the_service_lives_its_whole_life(tmp_path):
         assert third.type(START) != before[0]
         assert third.type("cat /etc/dayfly/*") == before[1]
         assert "done" in third.type("sudo -u dayfly env XDG_STATE_HOME=/run dayfly list")
+
+        check_services_of_a_user(second, page.take("service install"))
 
         third.type("apt-get purge -y dayfly")
         assert third.type("find /etc /usr /var/lib -path '*dayfly*'") == ""

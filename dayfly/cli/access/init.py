@@ -11,6 +11,7 @@ import click
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
 from node.http_client.connection import fingerprint_of
 from node.inputs.names import plain
+from node.installation import in_image
 from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end
 from node.settings.sources import SettingText, read_setting, standing_file
 
@@ -73,7 +74,7 @@ def init(force: bool, certificate: bool, hosts: tuple[str, ...], **given: str | 
         setup = write_setup([key], settings, force=force, hosts=names)
     except SetupError as error:
         end(str(error), EXIT_REFUSED)
-    is_closed = all(node.private for node in running_nodes())
+    is_closed = all(node.private for node in running_nodes()) and "DAYFLY_PRIVATE" not in setup.overruling
     promise = " Only clients with a token can read and post." if is_closed else ""
     report(setup, f"This machine is set up.{promise}")
 
@@ -139,7 +140,7 @@ def _still_running(setup: "Setup") -> list[str]:
 
 def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
     """Say what was written and what to type next. `more` follows the paths."""
-    from node.settings.setup import shared_hosts
+    from node.settings.setup import is_system_service, keeps_records, shared_hosts
 
     config = setup.config
     hosts = shared_hosts(setup.config)
@@ -148,19 +149,38 @@ def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
         f"Settings:    {setup.file}",
         f"Cluster key: {config.key_file}",
         f"Certificate: {config.http_cert}",
-        f"Data:        {config.data_dir}",
+        f"Data:        {config.data_dir}" + (", with the earlier node's records" if keeps_records() else ""),
         *([f"Shared name: {', '.join(hosts)}"] if hosts else []),
         *more,
         *_watched(setup),
         *_fingerprint(config.http_cert),
     ]
-    if setup.earlier is not None:
+    if setup.overruling:
+        lines += [
+            f"Variables:   {', '.join(setup.overruling)}",
+            "While they are set, they win over the settings.",
+        ]
+    if setup.earlier is not None and is_system_service(setup.earlier):
+        lines += [
+            f"The system service does not use this set-up, but {setup.earlier}.",
+            "If it runs, free its ports: sudo systemctl disable --now dayfly",
+        ]
+    elif setup.earlier is not None:
         lines += [f"Earlier:     {setup.earlier}", "The earlier keys and data stay where that file says."]
-    lines += [
-        *_still_running(setup),
-        "",
+    lines += [*_still_running(setup), "", *_next_steps(setup)]
+    click.echo("\n".join(map(plain, lines)))
+
+
+def _next_steps(setup: "Setup") -> list[str]:
+    if in_image():
+        return [
+            f"Start the node with this volume and XDG_CONFIG_HOME={setup.file.parent.parent}.",
+            "Without that variable, the image starts an open node.",
+            "docker compose up --detach             start the node, if you use Compose",
+            "docker exec CONTAINER dayfly invite    then add another machine",
+        ]
+    return [
         "dayfly up                 start the node",
         "dayfly invite             then add another machine",
         "dayfly service install    or run the node in the background",
     ]
-    click.echo("\n".join(map(plain, lines)))

@@ -11,6 +11,7 @@ import click
 from dayfly.cli.prefixes import prefix_to_read
 from dayfly.cli.service.environment import left_out_warning
 from node.inputs.names import plain
+from node.installation import in_image
 from node.process.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end, tell, warn
 from node.settings.folders import config_folder, data_folder, for_writing
 from node.settings.sources import FILE_NAME, usual_file
@@ -111,7 +112,7 @@ def install(
     if token == "":  # without the option, the inbox would get the administrator's token
         raise click.UsageError("--token is empty; write --token file:PATH, or leave it out")
     if not only_print:
-        for_writing(config_folder())
+        _check_installable()
     file = file or usual_file()
     file = file and file.absolute()
     with _reported():
@@ -146,6 +147,12 @@ def install(
         f"Service:  {manager.place}",
     )
     _finish(manager)
+
+
+def _check_installable() -> None:
+    if in_image():
+        end("a container has no services; start it with: --restart unless-stopped", EXIT_REFUSED)
+    for_writing(config_folder())
 
 
 def _finish(manager: "Manager") -> None:

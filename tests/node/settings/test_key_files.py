@@ -132,6 +132,7 @@ def test_a_node_takes_the_key_files_that_orchestrators_mount() -> None:
         done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=True)
         said = done.stdout.replace(f"{folder}/", "").splitlines()
     assert said[:2] == ["k8s read 1", f"k8s read {len(ONE.line)}"]
+    assert all("on the host: sudo chown root:65534 FILE" in line for line in said[2:6])
     assert [line.partition(";")[0] for line in said[2:]] == [
         *["other users can open swarm (mode 0444)"] * 2,
         *["user 65534 has no permission to read closed"] * 2,

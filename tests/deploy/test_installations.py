@@ -1,0 +1,146 @@
+"""What the commands do and advise in the container image and in the Debian package, without either."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+
+from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
+from cluster.keys.invitation import Invitation
+from node.installation import MARK, extras_advice
+from node.settings import setup, sources
+from node.settings.key_files import access_problem
+from node.settings.self_signed import valid_hosts
+from storage import JOURNAL_NAME
+from tests.dayfly.cli.init_home import files, home, run, settings  # noqa: F401 - a fixture
+from tests.docs.pages import closed_cluster
+from tests.processes import ROOT
+
+# ruff: noqa: F811
+
+DEPLOY = ROOT / "scripts/deploy"
+
+
+def mark(monkeypatch, folder, script):
+    """Let this process have the mark that the script writes."""
+    (kind,) = re.findall(rf"echo (\w+) >.*/{MARK}", (DEPLOY / script).read_text())
+    (folder / MARK).write_text(f"{kind}\n")
+    monkeypatch.setattr(sys, "prefix", str(folder))
+
+
+@pytest.fixture
+def volume(home, tmp_path, monkeypatch):
+    """Stand in for a container of the Compose file, and return its /data."""
+    mark(monkeypatch, tmp_path, "Dockerfile")
+    (data := tmp_path / "data").mkdir()
+    monkeypatch.setenv("HOME", "/nonexistent")
+    for name in ("DAYFLY_DATA_DIR", "XDG_CONFIG_HOME", "XDG_STATE_HOME"):
+        monkeypatch.setenv(name, str(data))
+    return data
+
+
+@pytest.mark.parametrize(
+    "command", [["init"], ["join", Invitation(("127.0.0.1:1",), ClusterKey(bytes(SECRET_BYTES))).line]]
+)
+def test_without_a_folder_for_settings_a_set_up_says_what_to_pass(volume, monkeypatch, command):
+    monkeypatch.delenv("XDG_CONFIG_HOME")
+    code, output = run(*command)
+    assert (code, files(volume)) == (1, {})
+    assert "--env XDG_CONFIG_HOME=/data" in output
+    assert "XDG_CONFIG_HOME=" not in (DEPLOY / "Dockerfile").read_text()
+
+
+def test_what_init_prints_in_the_image_is_true(volume, monkeypatch):
+    monkeypatch.setenv("DAYFLY_HTTP", "[::]:8080")
+    code, output = run("init", "--http", "9090")
+    assert code == 0, output
+    assert f"Data:        {volume}\n" in output
+    assert settings()["data_dir"] == str(volume)
+    assert "Variables:   DAYFLY_HTTP\n" in output
+    assert f"XDG_CONFIG_HOME={volume}" in output
+    assert "service install" not in output
+    assert "--restart" in run("service", "install")[1]
+
+
+def test_init_promises_no_closed_node_against_a_variable(home, monkeypatch):
+    monkeypatch.setenv("DAYFLY_PRIVATE", "false")
+    output = run("init")[1]
+    assert "Variables:   DAYFLY_PRIVATE\n" in output
+    assert "Only clients with a token" not in output
+
+
+def test_the_certificate_has_the_host_names_of_the_compose_file(volume, monkeypatch):
+    for name, command in (("nas.lan", ["init"]), ("later.lan", ["init", "--certificate"])):
+        monkeypatch.setenv("DAYFLY_HTTP_HOST", name)
+        assert run(*command)[0] == 0
+        assert name in valid_hosts(x509.load_pem_x509_certificate(Path(settings()["http_cert"]).read_bytes()))
+
+
+def test_force_takes_no_records_into_another_cluster(volume):
+    (volume / JOURNAL_NAME).touch()
+    assert "with the earlier node's records" in run("init")[1]
+    before = files(volume)
+    for command in (["init"], ["init", "--force"]):
+        code, output = run(*command)
+        assert (code, files(volume)) == (1, before)
+        assert "use a new volume" in output
+
+
+def test_join_writes_only_into_the_volume(tmp_path, request):
+    with closed_cluster(tmp_path, "nas") as (nas,):
+        line = nas.type("dayfly invite").split()
+        volume = request.getfixturevalue("volume")
+        code, output = run(*line[1:])
+    assert code == 0, output
+    assert (settings()["private"], settings()["data_dir"]) == (True, str(volume))
+
+
+@pytest.mark.parametrize(("owner", "mode"), [(0, 0o644), (1000, 0o644), (65532, 0o644)])
+def test_a_refused_key_names_the_fix_for_compose(volume, owner, mode):
+    problem = access_problem(Path("key"), os.stat_result((mode, 0, 0, 1, owner, 0, 0, 0, 0, 0)), 65532)
+    assert f"on the host: sudo chown root:{os.getegid()} FILE && sudo chmod 640 FILE" in problem
+
+
+def test_advice_on_extras_fits_the_image(volume):
+    assert "--build-arg LOCK=requirements-s3.lock" in extras_advice("s3")
+    assert "on the host" in extras_advice("mqtt")
+
+
+def test_beside_the_package_a_set_up_needs_force_and_leaves_the_system_service(home, tmp_path, monkeypatch):
+    mark(monkeypatch, tmp_path, "debian/build")
+    (etc := tmp_path / "etc").mkdir()
+    (etc / "dayfly.toml").write_bytes((DEPLOY / "dayfly.toml").read_bytes())
+    for module in (setup, sources):
+        monkeypatch.setattr(module, "SHARED_FOLDER", etc)
+    code, output = run("init")
+    assert (code, files(home)) == (1, {})
+    assert "systemctl enable --now dayfly" in output
+    assert "--force" in output
+    assert "The system service does not use this set-up" in run("init", "--force")[1]
+    assert "PIPX_HOME=/opt/pipx" in extras_advice("s3")
+
+
+def test_the_interpreter_of_the_package_finds_dayfly_by_itself(tmp_path):
+    """Services and the demo start `sys.executable -m dayfly`. This runs the build's lines for that."""
+    lines = re.search(r"^site=.*?\n\n", (DEPLOY / "debian/build").read_text(), re.MULTILINE | re.DOTALL)[0]
+    prepare = f"work={tmp_path} lib={tmp_path}/lib; /usr/bin/python3 -m venv --without-pip $work/venv\n"
+    subprocess.run(["sh", "-ec", prepare + lines.replace("/usr/lib/dayfly", "$lib")], check=True)
+    (tmp_path / "lib/dayfly.py").write_text("print('found')")
+    first_line = (DEPLOY / "debian/dayfly").read_text().splitlines()[0]
+    python = first_line.replace("/usr/lib/dayfly", f"{tmp_path}/lib").removeprefix("#!").split()[0]
+    assert subprocess.check_output([python, "-I", "-m", "dayfly"], text=True) == "found\n"
+
+
+def test_the_image_compiles_what_the_health_check_imports(tmp_path):
+    """This runs the Dockerfile's step on a small standard library."""
+    (step,) = re.findall(r"^RUN (python3 -m compileall.*) \\$", (DEPLOY / "Dockerfile").read_text(), re.M)
+    for name in ("socket.py", "tomllib/_parser.py", "encodings/idna.py", "test/big.py", "site-packages/a.py"):
+        (tmp_path / "lib" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "lib" / name).touch()
+    command = f"unset PYTHONPYCACHEPREFIX; {step.replace('python3', sys.executable)} ./lib"
+    subprocess.run(["sh", "-ec", command], cwd=tmp_path, check=True)
+    assert {path.name.split(".")[0] for path in tmp_path.rglob("*.pyc")} == {"socket", "_parser", "idna"}
