@@ -1,4 +1,4 @@
-"""Boot copies of this system with systemd, on a network of their own. All changes stay in memory.
+"""Boot copies of a system with systemd, on a network of their own. All changes stay in memory.
 
 A copy sees only the root file system and none of our environment variables. So the tools of `.ci/install`,
 `/etc/resolv.conf` and the settings of package indexes must be on that file system.
@@ -17,9 +17,9 @@ BOOT = """
 mount -t tmpfs tmpfs "$1"
 cd "$1"
 mkdir changes work root
-mount -t overlay -o lowerdir=/,upperdir=changes,workdir=work overlay root
+mount -t overlay -o lowerdir="$3",upperdir=changes,workdir=work overlay root
 cd root
-for folder in dev run tmp var/lib/containers; do
+for folder in dev run tmp var/lib/containers var/lib/docker; do
     mkdir -p $folder
     mount -t tmpfs -o mode=755 tmpfs $folder
 done
@@ -80,14 +80,14 @@ class Server:
 
 
 @contextmanager
-def _booted(folder):
+def _booted(folder, system):
     folder.mkdir()
     mounts = subprocess.check_output(["findmnt", "-n", "-t", "cgroup2", "-o", "TARGET"], text=True)
     cgroup = Path(mounts.split()[0], f"dayfly-test-{secrets.token_hex(4)}")
     cgroup.mkdir()
     enter = f'echo $$ > {cgroup}/cgroup.procs; exec setpriv --pdeathsig KILL "$@"'
     unshare = ["unshare", "--mount", "--net", "--pid", "--uts", "--ipc", "--cgroup", "--kill-child"]
-    command = ["sh", "-ec", enter, "sh", *unshare, "sh", "-ec", BOOT, "sh", folder, ROOT]
+    command = ["sh", "-ec", enter, "sh", *unshare, "sh", "-ec", BOOT, "sh", folder, ROOT, system]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL) as process:
         try:
             children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
@@ -104,11 +104,11 @@ def _booted(folder):
 
 
 @contextmanager
-def servers(folder, *names):
-    """Provide a server for each name. Their addresses are 10.0.0.1, 10.0.0.2 and so on."""
+def servers(folder, *names, system="/"):
+    """Provide a copy of `system` for each name. Their addresses are 10.0.0.1, 10.0.0.2 and so on."""
     need("/lib/systemd/systemd", "ip", "sudo")
     with ExitStack() as stack:
-        first, *others = made = [stack.enter_context(_booted(folder / name)) for name in names]
+        first, *others = made = [stack.enter_context(_booted(folder / name, system)) for name in names]
         first.type("ip link add lan type bridge")
         for n, other in enumerate(others):
             cable = f"ip link add cable{n} netns {first.pid} type veth peer lan netns {other.pid}"

@@ -21,6 +21,7 @@ DEPLOY = ROOT / "scripts" / "deploy"
 CHECKS = {
     "Dockerfile": ("hadolint",),
     "compose.yaml": ("check-jsonschema", "--builtin-schema", "vendor.compose-spec"),
+    "node.compose.yaml": ("check-jsonschema", "--builtin-schema", "vendor.compose-spec"),
     "broadcaster.compose.yaml": ("check-jsonschema", "--builtin-schema", "vendor.compose-spec"),
     "kubernetes/network.yaml": ("kubernetes-validate", "--strict"),
     "kubernetes/statefulset.yaml": ("kubernetes-validate", "--strict"),
@@ -79,14 +80,14 @@ def test_a_misspelt_key_is_found(name: str, right: str, wrong: str, tmp_path: Pa
 
 def variables(name: str) -> dict[str, str]:
     """Return the variables that a node gets from a compose file or from a Kubernetes manifest."""
-    if name == "compose.yaml":
-        found: dict[str, str] = documents(name)[0]["services"]["one"]["environment"]
+    if name.endswith("compose.yaml"):
+        found: dict[str, str] = next(iter(documents(name)[0]["services"].values()))["environment"]
         return found
     return {variable["name"]: variable.get("value", "any") for variable in container(name)["env"]}
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("name", ["compose.yaml", "kubernetes/statefulset.yaml"])
+@pytest.mark.parametrize("name", ["compose.yaml", "node.compose.yaml", "kubernetes/statefulset.yaml"])
 def test_a_node_takes_the_variables(name: str) -> None:
     """Each variable is a setting, and `dayfly up` accepts its value.
 
@@ -102,6 +103,15 @@ def test_a_node_takes_the_variables(name: str) -> None:
         command, cwd=ROOT, env=os.environ | given, capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stderr
+
+
+def test_the_page_shows_the_compose_file_which_starts_only_with_a_set_up() -> None:
+    _comment, content = (DEPLOY / "node.compose.yaml").read_text().split("\n", 1)
+    assert f"```yaml\n{content}```" in (ROOT / "docs/deploy/containers.md").read_text()
+    service = documents("node.compose.yaml")[0]["services"]["dayfly"]
+    folder = service["environment"]["XDG_CONFIG_HOME"]
+    assert service["command"] == ["up", "--config", f"{folder}/dayfly/dayfly.toml"]
+    assert service["volumes"] == [f"dayfly:{folder}"]
 
 
 def test_both_manifests_run_the_same_container() -> None:

@@ -1,7 +1,6 @@
-"""Build the container image, run nodes from it, and follow the pages on containers and Kubernetes.
+"""Build the container image with Podman, run nodes from it, and follow the page on Kubernetes.
 
-Podman stands in for Docker. This needs root and the programs of `.ci/install --release`. The base image stays
-on the machine, because it takes as long to make as all the rest.
+This needs root and the programs of `.ci/install --release`. test_docker.py has the tests with Docker.
 """
 
 import json
@@ -16,12 +15,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.deploy.engine import BASE
 from tests.deploy.servers import Server, servers, typed
 from tests.docs.pages import Page, examples
 from tests.foreign import TOOLS, need
 from tests.processes import ROOT, NodeProcess, free_port, wait_until
 
-NEEDED = ("buildah", "podman", "runc", "mmdebstrap")
+NEEDED = ("buildah", "podman", "runc")
 MISSING = [program for program in NEEDED if shutil.which(program) is None]
 
 pytestmark = [
@@ -31,10 +31,6 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="only root can build and run a container here"),
     pytest.mark.skipif(bool(MISSING), reason=f"not installed: {', '.join(MISSING)}"),
 ]
-
-BASE = "localhost/dayfly-test-python"
-SIZE_MAX = 103_000_000
-"""The largest size of the image in bytes, without its base."""
 
 USER = 65532
 """The number of the user as which a node runs in the container."""
@@ -70,21 +66,17 @@ def podman(*arguments: str) -> str:
 
 
 @pytest.fixture(scope="module")
-def image(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def image(package_index: None) -> Iterator[str]:
     """Build the image as the page says, but on a Debian with Python, and delete it after the tests."""
-    if not podman("images", "--quiet", BASE):
-        base = str(tmp_path_factory.mktemp("base") / "base.tar")
-        packages = "--include=python3,python3-venv,ca-certificates"
-        run("mmdebstrap", "--variant=minbase", "--dpkgopt=force-unsafe-io", packages, "trixie", base)
-        podman("import", base, BASE)
-        Path(base).unlink()
     name = f"localhost/dayfly-test-{secrets.token_hex(4)}"
+    need(BASE / "usr/bin/python3")
+    typed(f"tar -C {BASE} -c . | {' '.join(PODMAN)} import - {name}-base")
     (for_podman,) = re.findall("With Podman, add `(.*?)`", PAGE)
-    here = f"--isolation=chroot --layers=false --volume={CERTIFICATES} --build-arg=PYTHON={BASE}"
+    here = f"--isolation=chroot --layers=false --volume={CERTIFICATES} --build-arg=PYTHON={name}-base"
     build = examples(PAGE)[0].code.replace("build -t dayfly", f"build {for_podman} {here} -t {name}")
     typed(f'cd {ROOT}; docker() {{ {" ".join(PODMAN)} "$@"; }}\n{build}')
     yield name
-    podman("rmi", name)
+    podman("rmi", name, f"{name}-base")
 
 
 class Container:
@@ -155,13 +147,6 @@ def containers(image: str, tmp_path: Path) -> Iterator[list[Container]]:
             podman("rm", "--force", "--volumes", "--time=0", container.name)
 
 
-def test_the_image_is_small(image: str) -> None:
-    """Dayfly and its packages add less than 80 MB to the base image, and Apprise 23 MB more."""
-    whole, base = (int(podman("image", "inspect", "--format={{.Size}}", name)) for name in (image, BASE))
-    print(f"\nthe image adds {(whole - base) / 1e6:.1f} MB to its base")
-    assert whole - base < SIZE_MAX
-
-
 def test_three_containers_share_records_and_keep_them(containers: list[Container]) -> None:
     """Nodes without root rights and with a read-only disk share a record, stop by themselves, and keep it."""
     first = containers[0]
@@ -182,75 +167,17 @@ def test_three_containers_share_records_and_keep_them(containers: list[Container
 
 
 def install_docker(server: Server, image: str) -> None:
-    """Let `docker` run Podman, and the real Compose on Podman's socket. Copy the image to the server."""
+    """Let `docker` run Podman, and copy the image to the server."""
     programs = TOOLS / "containers/bin"
-    need(programs / "docker-compose")
+    need(programs / "kubectl")
     server.type(f"ln -sf {programs}/* /usr/local/bin")
-    compose = "DOCKER_HOST=unix:///run/podman/podman.sock exec docker-compose"
-    script = f'#!/bin/sh\n[ "$1" = compose ] || exec podman "$@"\nshift\n{compose} "$@"\n'
-    server.write("/usr/local/bin/docker", script, 0o755)
+    server.write("/usr/local/bin/docker", '#!/bin/sh\nexec podman "$@"\n', 0o755)
     limits = [limit.removeprefix("--ulimit=") for limit in LIMITS]
     server.write(
         "/etc/containers/containers.conf", f"[containers]\npids_limit = 0\ndefault_ulimits = {limits}\n"
     )
     typed(f"{' '.join(PODMAN)} save {image} | {server.shell} 'docker load'")
-    server.type(f"docker tag {image} dayfly; systemctl start podman.socket")
-
-
-def test_the_page_on_containers_works_from_the_top(image: str, tmp_path: Path) -> None:
-    with servers(tmp_path, "first", "second", "desk") as (first, second, desk):
-        for server in (first, second, desk):
-            install_docker(server, image)
-        page = Page(PAGE, first)
-        page.take("docker build")  # the fixture has typed it
-        page.run("keygen")
-        second.write("/checkout/cluster.key", first.type("cat cluster.key"), 0o600)
-
-        start = page.take("docker run --detach")
-        second.type(start)
-        printed = first.type(start)
-        assert "10.0.0.2:7946" in printed
-        (token,) = re.findall(r"^tk_\S+", printed, re.MULTILINE)
-        post = "curl -s -o /dev/null -w '%{http_code}' -d done http://10.0.0.1:8080/backups"
-        assert desk.type(post) == "401"
-        assert desk.type(f"{post} -H 'Authorization: Bearer {token}'") == "200"
-        assert first.type("docker exec dayfly dayfly invite").startswith("dayfly join ")
-        assert "keys reloaded" in first.type("docker exec dayfly dayfly reload")
-
-        # The port 8080 is taken on the other two machines.
-        assert "hello" in desk.type(page.take("compose.yaml up")).splitlines()[-1]
-
-        (docker_run,) = re.findall(r"^docker run (?:.*\\\n)*.*", start, re.MULTILINE)
-        second.type("docker stop dayfly")  # so that the records can only come from the volume
-        first.type(page.take("docker run ...").replace("docker run ...", docker_run))
-        assert "done" in first.type("docker exec dayfly dayfly list")
-
-        # Compose replaces a container only if its image has changed.
-        before = set(desk.type("docker ps --quiet").split())
-        desk.type("echo 'FROM dayfly\nLABEL new=1' | docker build --format docker -t dayfly -")
-        desk.type(page.take("for node in"))
-        assert len(set(desk.type("docker ps --quiet --filter health=healthy").split()) - before) == 3
-        assert "hello" in desk.type("curl http://127.0.0.1:8082/v1/records")
-
-        page.run("docker cp")
-        assert not page.left
-        first.type("docker rm --force dayfly; sudo chown -R 65532:65532 backup")
-        first.type(docker_run.replace("dayfly:/data", '"$PWD/backup:/data"'))
-        first.type("timeout 120 sh -c 'until docker exec dayfly dayfly health --ready; do sleep 1; done'")
-        assert "done" in first.type("docker exec dayfly dayfly list")
-
-
-def test_the_broadcaster_sends_an_upload_to_its_readers(image: str, tmp_path: Path) -> None:
-    with servers(tmp_path, "desk") as (desk,):
-        install_docker(desk, image)
-        (example,) = [
-            each.code
-            for each in examples((ROOT / "docs/reference/legacy.md").read_text())
-            if "broadcaster.compose.yaml" in each.code
-        ]
-        _build, after_build = example.split("\n", 1)
-        assert "README.md" in desk.type(after_build).splitlines()[-1]
-        assert "README.md" in desk.type("curl http://127.0.0.1:7002/v1/files")
+    server.type(f"docker tag {image} dayfly")
 
 
 def test_the_page_on_kubernetes_works_from_the_top(image: str, tmp_path: Path) -> None:
