@@ -51,7 +51,7 @@ def docker_hosts(built, folder, *names, plain=()):
         for name, server in zip(names, made, strict=True):
             if name in plain:
                 typed(f"tar -c -C {built}/offline wheels etc/pip.conf | {server.shell} 'tar -x -C /'")
-                server.type("python3 -m venv /opt/venv; /opt/venv/bin/pip install --quiet .")
+                server.type("python3 -m venv /opt/venv; /opt/venv/bin/pip install --quiet --no-compile .")
                 server.type("ln -s /opt/venv/bin/dayfly /usr/local/bin")
             else:
                 typed(f"{server.shell} 'systemctl start docker; docker load' < {built}/images.tar")

@@ -102,9 +102,9 @@ def test_two_hosts_and_a_plain_node_alert_a_webhook(built, tmp_path):
 
         save_compose_file(nas, "nas")
         save_compose_file(pi, "pi")
-        nas.type(f"! {UP}; docker compose down")  # It must not start open.
+        nas.type(UP, code=1)  # Without a set-up, the node must not start.
         assert "Data:        /data\n" in nas.type(example("dayfly init"))
-        assert "10.0.0.1:7946" in join(pi, nas.type(example("dayfly invite"))).splitlines()[-1]
+        assert re.search("nas +10.0.0.1:7946 +up", join(pi, nas.type(example("dayfly invite"))))
         desk.type(pi.type(f"{DAYFLY} invite --address 10.0.0.2"))
         desk.type("systemd-run --setenv=HOME=/root dayfly up; until dayfly health --ready; do sleep 1; done")
         assert not_good(nas) == not_good(pi) == set()

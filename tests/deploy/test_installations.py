@@ -60,16 +60,17 @@ def test_what_init_prints_in_the_image_is_true(volume, monkeypatch):
     assert code == 0, output
     assert f"Data:        {volume}\n" in output
     assert settings()["data_dir"] == str(volume)
-    assert "Variables:   DAYFLY_HTTP\n" in output
+    assert "Variables:   DAYFLY_HTTP (" in output
     assert f"XDG_CONFIG_HOME={volume}" in output
     assert "service install" not in output
+    assert "set DAYFLY_DOWN_AFTER=" in output
     assert "--restart" in run("service", "install")[1]
 
 
 def test_init_promises_no_closed_node_against_a_variable(home, monkeypatch):
     monkeypatch.setenv("DAYFLY_PRIVATE", "false")
     output = run("init")[1]
-    assert "Variables:   DAYFLY_PRIVATE\n" in output
+    assert "Variables:   DAYFLY_PRIVATE (" in output
     assert "Only clients with a token" not in output
 
 
@@ -90,10 +91,11 @@ def test_force_takes_no_records_into_another_cluster(volume):
         assert "use a new volume" in output
 
 
-def test_join_writes_only_into_the_volume(tmp_path, request):
+def test_join_writes_only_into_the_volume(tmp_path, request, monkeypatch):
     with closed_cluster(tmp_path, "nas") as (nas,):
         line = nas.type("dayfly invite").split()
         volume = request.getfixturevalue("volume")
+        monkeypatch.setenv("DAYFLY_HTTP_HOST", "pi.lan")
         code, output = run(*line[1:])
     assert code == 0, output
     assert (settings()["private"], settings()["data_dir"]) == (True, str(volume))

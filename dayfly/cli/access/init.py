@@ -118,7 +118,8 @@ def _watched(setup: "Setup") -> list[str]:
         lines += ["Nobody is told when it is down."]
     if setup.config.validator != "ed25519":
         other = "off" if down_after else USUAL_DOWN_AFTER
-        lines += [f'To change that, set down_after = "{other}" in the settings.']
+        how = f'down_after = "{other}" in the settings'
+        lines += [f"To change that, set {f'DAYFLY_DOWN_AFTER={other} for the node' if in_image() else how}."]
     return [lines[0], *(" " * 13 + line for line in lines[1:])]
 
 
@@ -143,7 +144,8 @@ def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
     from node.settings.setup import is_system_service, keeps_records, shared_hosts
 
     config = setup.config
-    hosts = shared_hosts(setup.config)
+    hosts = [] if "DAYFLY_HTTP_HOST" in setup.overruling else shared_hosts(setup.config)
+    variables = ", ".join(setup.overruling)
     lines = [
         headline,
         f"Settings:    {setup.file}",
@@ -152,14 +154,10 @@ def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
         f"Data:        {config.data_dir}" + (", with the earlier node's records" if keeps_records() else ""),
         *([f"Shared name: {', '.join(hosts)}"] if hosts else []),
         *more,
+        *([f"Variables:   {variables} (these win over the settings)"] if variables else []),
         *_watched(setup),
         *_fingerprint(config.http_cert),
     ]
-    if setup.overruling:
-        lines += [
-            f"Variables:   {', '.join(setup.overruling)}",
-            "While they are set, they win over the settings.",
-        ]
     if setup.earlier is not None and is_system_service(setup.earlier):
         lines += [
             f"The system service does not use this set-up, but {setup.earlier}.",
