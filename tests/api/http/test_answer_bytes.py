@@ -13,6 +13,7 @@ from api.feeds.cursor import Position
 from api.http import send_budget
 from api.routes.listing import PAGE_BYTES_MAX
 from api.routes.selection import Selection, Turns
+from dayfly import Client
 from tests.api import rawhttp
 from tests.api.live import AUTO_LIMITS, live, make_node, post
 from tests.api.rawhttp import eventually
@@ -106,6 +107,24 @@ async def test_every_kind_of_large_answer_waits_for_room_unless_its_client_can_f
             answer = await client.answer()
             assert (answer.status, len(answer.body) > 70_000) == (200, True)
         assert it.server.statistics.requests_crowded == len(requests)
+
+
+async def test_the_client_waits_in_line_for_a_list_once_it_was_refused_twice(monkeypatch):
+    async with crowded(wait_s=600) as it, trio.open_nursery() as nursery:
+        monkeypatch.setattr(type(it.node), "ready", True)
+        post(it.node, HUGE, "huge/1")
+        post(it.node, "x" * 70_000, "medium/1")
+        stalled = await stall(it, "/v1/records/huge/1")
+
+        async def release():
+            await eventually(lambda: it.server.statistics.requests_crowded >= 2)
+            await trio.sleep(1.5)  # Nothing signals the third attempt, which follows after 1 s.
+            await stalled.reset()
+
+        nursery.start_soon(release)
+        with closing(Client(f"http://127.0.0.1:{it.server.port}")) as client:
+            listed = await trio.to_thread.run_sync(lambda: list(client.list(prefix="medium/")))
+        assert (len(listed), it.server.statistics.requests_crowded) == (1, 2)
 
 
 @pytest.mark.heavy

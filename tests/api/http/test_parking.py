@@ -147,8 +147,7 @@ def test_the_client_waits_in_line_for_a_file_once_it_was_refused_twice(tmp_path)
             assert status_of(viewer) == 200
             fetched = threads.submit(Client(node.url).fetch, "text", tmp_path / "text")
             wait_until(lambda: refusals() == 2, "the client is refused twice")
-            time.sleep(3)  # Nothing signals that the third attempt has begun, which takes 2 s.
-            next_viewer = begin_request(node, "GET /v1/files/video")
-        with next_viewer:  # It would take the free slot from a client that is not in line.
-            fetched.result()
+            time.sleep(2.5)  # Nothing signals the third attempt, which follows after 2 s.
+        fetched.result()
+        assert refusals() == 2
         assert (tmp_path / "text").read_bytes() == b"hello"

@@ -54,7 +54,8 @@ async def test_a_player_fetches_its_segments_beside_a_flood():
         for number in range(1, 21):
             others.append(await RawClient.connect(node.port, f"127.0.1.{number}"))
             await others[-1].say(POST[:-1])
-        for _ in range(5):
+        for pause_s in (0, 0.7, 0):  # The waiting connections look for a slot every half second.
+            await trio.sleep(pause_s)
             answer = await player.ask(segment)
             assert (answer.body, answer.headers.get("connection")) == (b"video", None)
         for client in (player, *others):
