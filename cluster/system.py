@@ -39,7 +39,7 @@ if sys.platform == "win32":
         with _borrowed(descriptor) as sock:
             return sock.recv_into(room)
 
-    def write_socket(descriptor: int, data: bytes, /) -> int:
+    def write_socket(descriptor: int, data: bytes | memoryview, /) -> int:
         with _borrowed(descriptor) as sock:
             return sock.send(data)
 

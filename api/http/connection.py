@@ -419,9 +419,7 @@ class ClientConnection:
                     await self._transport.send_all(self._sealed)
                 self._sealed = b""
             for start in range(0, len(rest), WRITE_BYTES):
-                piece = rest[start : start + WRITE_BYTES]
-                with trio.fail_after(self._limits.write_timeout_s):
-                    await self._transport.send_all(piece if self._tls is None else self._tls.seal(piece))
+                await self._write_piece(rest[start : start + WRITE_BYTES])
             sent = True
         except trio.TooSlowError:
             self._count_cut(True)
@@ -434,6 +432,17 @@ class ClientConnection:
                 self._reset()
             self._sending.release()
         return sent
+
+    async def _write_piece(self, piece: memoryview) -> None:
+        """Write one piece, and let other tasks run. Larger pieces would delay posts beside a download."""
+        await trio.lowlevel.checkpoint_if_cancelled()
+        data = piece if self._tls is None else self._tls.seal(piece)
+        # The timer costs more than the write, so only a write that must wait gets one.
+        if (written := send_now(self._transport, data)) < len(data):
+            with trio.fail_after(self._limits.write_timeout_s):
+                await self._transport.send_all(data[written:])
+        else:
+            await trio.lowlevel.cancel_shielded_checkpoint()
 
     def _reset(self) -> None:
         """Close with RST, so that the client learns that its response is incomplete."""

@@ -80,7 +80,7 @@ async def send_some(stream: trio.abc.Stream, data: memoryview) -> int:
     return len(data)
 
 
-def send_now(stream: trio.abc.Stream, data: bytes) -> int:
+def send_now(stream: trio.abc.Stream, data: bytes | memoryview) -> int:
     """Write what the kernel takes without blocking, and return the count; 0 for a non-socket stream."""
     if not isinstance(stream, trio.SocketStream):
         return 0
