@@ -92,6 +92,8 @@ async def _show_unreadable(error: StoreUnreadable) -> Response:
 
 
 async def _show_http(paths: TopicPaths | None, advice: str, error: HTTPException) -> Response:
+    # The traceback leads back to the request, and that cycle would keep the whole connection in memory.
+    (websocket if has_websocket_context() else request).routing_exception = None
     if has_websocket_context():
         if any(rule.websocket for rule in current_app.url_map.iter_rules()):
             advice = "use /v1/ws or /websocket"

@@ -110,6 +110,10 @@ class ClientConnection:
             self._state.idle.discard(self._reading)
             self._transport.socket.close()
             self._slot.close()
+            # Break the reference cycles, or the TLS state and the headers would wait for a full collection.
+            if hasattr(self, "_http"):
+                self._http.stream = None
+                del self._http
 
     async def _handshake(self) -> bool:
         """Return False if the TLS handshake fails or times out."""

@@ -170,6 +170,7 @@ class GuardedH11(H11Protocol):
             try:
                 event = self._next_event()
             except h11.RemoteProtocolError as error:
+                error.__traceback__ = None  # One of h11's frames refers to the error, which makes a cycle.
                 await self._refuse(self._malformed(error))
                 return
             if isinstance(event, h11.Request):

@@ -145,7 +145,8 @@ class JsonSession:
         self._unanswered_bytes = 0
         self._answered = Wakeup()
         self._all_read = False
-        self._closed: Closed | None = None
+        # The code and the reason. The exception itself would make a cycle, through its traceback.
+        self._closed: tuple[int, str] | None = None
         self._followed: dict[str, Feed] = {}
 
     @property
@@ -155,11 +156,11 @@ class JsonSession:
     async def read(self) -> None:
         while (message := await self._socket.receive()) is not None:
             if isinstance(message, bytes):
-                self._closed = Closed(UNSUPPORTED_DATA, "send JSON as text frames, not as binary frames")
+                self._closed = UNSUPPORTED_DATA, "send JSON as text frames, not as binary frames"
                 break
             data = message.encode()
             if not self._socket.hold(self._unanswered_bytes + len(data)):
-                self._closed = Closed(TRY_AGAIN_LATER, "the node holds too many messages; try again soon")
+                self._closed = TRY_AGAIN_LATER, "the node holds too many messages; try again soon"
                 break
             try:
                 self._unanswered.append(self._parse(data))
@@ -193,7 +194,7 @@ class JsonSession:
             # Messages that the client sent before it closed the WebSocket are still answered.
             if self._all_read and not self._unanswered:
                 if self._closed is not None:
-                    raise self._closed
+                    raise Closed(*self._closed)
                 return
             for feed in self._followed.values():
                 await self._socket.send(self._frames(await self._reader.take(feed)))

@@ -22,9 +22,10 @@ from api.http.exchange import log_failure
 from api.http.send_budget import SMALL_BYTES_MAX
 from api.http.server import listen_for_clients, serve_until
 from api.http.state import CURRENT_SLOT, ClientSlot, ServerState
-from api.http.tls import begins_with_tls
+from api.http.tls import ClientTls, begins_with_tls
 from api.publish import SLICE_LINES
 from cluster.address import unmapped
+from cluster.links.encryption import TlsError
 from cluster.system import tune
 from node.apps.time_slices import TimeSlices
 from node.core import StoreUnreadable
@@ -79,21 +80,47 @@ async def serve_redis(
         await serve_until(shutdown, listener, accept, state)
 
 
+class _TlsStream:
+    """A client's TLS, with the handshake in the first read. trio's `SSLStream` is a reference cycle."""
+
+    def __init__(self, transport: trio.SocketStream, context: ssl.SSLContext) -> None:
+        self._transport = transport
+        self._tls = ClientTls(transport, context)
+        self._is_new = True
+
+    async def receive_some(self, bytes_max: int) -> bytes:
+        """Return b"" at the end of the input, and if the handshake fails."""
+        is_first, self._is_new = self._is_new, False
+        if is_first and not await self._tls.handshake():
+            return b""
+        try:
+            return await self._tls.receive(bytes_max, expected=is_first)
+        except TlsError as failed:
+            raise trio.BrokenResourceError from failed
+
+    async def send_all(self, data: bytearray) -> None:
+        await self._transport.send_all(self._tls.seal(memoryview(data)))
+
+
 async def _secured(
     stream: trio.SocketStream, tls: Callable[[], ssl.SSLContext] | None, state: ServerState, *, may_idle: bool
-) -> trio.SSLStream[trio.SocketStream] | None:
+) -> _TlsStream | None:
     """Return None for a client without TLS."""
     if tls is None:
         return None
     with trio.fail_after(math.inf if may_idle else LOGIN_S) as scope, state.while_idle(scope):
         if state.also_plain and not await begins_with_tls(stream):
             return None
-    return trio.SSLStream(stream, tls(), server_side=True, https_compatible=True)
+    return _TlsStream(stream, tls())
 
 
 class _Connection:
     def __init__(
-        self, transport: trio.SocketStream, stream: trio.abc.Stream, session: RedisSession, state: ServerState
+        self,
+        transport: trio.SocketStream,
+        stream: trio.SocketStream | _TlsStream,
+        session: RedisSession,
+        state: ServerState,
     ) -> None:
         self._transport = transport
         self._stream = stream
@@ -111,10 +138,12 @@ class _Connection:
         try:
             with self._session.granted:
                 async with trio.open_nursery() as nursery:
-                    try:
-                        await self._answer(nursery)
-                    except (RespError, Problem) as refusal:
-                        await self._refuse(str(refusal))
+                    # An exception that cancels a nursery's other task ends up in a reference cycle.
+                    with suppress(*_GONE):
+                        try:
+                            await self._answer(nursery)
+                        except (RespError, Problem) as refusal:
+                            await self._refuse(str(refusal))
                     nursery.cancel_scope.cancel()
                 if self._state.context.terminated.is_set():
                     await self._hang_up()
@@ -123,6 +152,7 @@ class _Connection:
         finally:
             self._state.release_body(self._reserved, self._session.address)
             self._session.close(cut=self._cut)
+            self._malformed = None  # Its traceback refers to this object, which makes a cycle.
 
     async def _answer(self, nursery: trio.Nursery) -> None:
         session = self._session
@@ -135,7 +165,7 @@ class _Connection:
                     await slices.checkpoint()
                 await self._flush()
             if session.reader is not None and followed is None:
-                nursery.start_soon(self._follow, session.reader)
+                nursery.start_soon(self._follow, session.reader, nursery.cancel_scope)
             del commands  # a retracted text must not stay in memory
 
     async def _receive(self) -> list[Words]:
@@ -171,10 +201,12 @@ class _Connection:
             raise self._malformed
         return commands
 
-    async def _follow(self, reader: Reader) -> None:
-        while True:
-            reader.reset_wakeup()
-            await (self._send_messages(reader) if self._session.is_behind else reader.wait_for_wakeup())
+    async def _follow(self, reader: Reader, connection: trio.CancelScope) -> None:
+        with suppress(*_GONE):
+            while True:
+                reader.reset_wakeup()
+                await (self._send_messages(reader) if self._session.is_behind else reader.wait_for_wakeup())
+        connection.cancel()
 
     async def _send_messages(self, reader: Reader) -> None:
         async with self._send_lock:
