@@ -62,8 +62,6 @@ class Content:
     demanded: bool = False  # whether this node has followed the call to fetch the file everywhere
     users: int = 0
     used_s: float = -math.inf
-    checked_chunks: int = 0  # how far an unfinished check has come; see `HeldBytes.verified`
-    checked_s: float = -math.inf  # when it came that far
     changed: Wakeup = field(default_factory=Wakeup)
 
 

@@ -4,12 +4,9 @@ A client may use only the bytes of a file that it may read. To it, all other byt
 """
 
 import os
-import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-
-import trio
 
 from cluster.files.availability import COMPLETE
 from node.admission import is_reserved
@@ -22,9 +19,6 @@ from validator.manifest import CHUNK_BYTES, Manifest
 
 # One call in a thread checks this many chunks, because it cannot be cancelled.
 _CHECK_CHUNKS = 256
-
-# A check whose client has given up can be continued for this long.
-_RESUME_CHECK_S = 3600.0
 
 COPY_GONE = "the node's copy of these bytes has just gone; send the file again"
 
@@ -58,25 +52,14 @@ class HeldBytes:
         return next((c for c in found if sha256 in ("", c.manifest.sha256) and self.is_usable(c)), None)
 
     async def verified(self, contents: Collection[Content]) -> set[Content]:
-        """Read these copies from the disk, and return the intact ones. The others are fetched again.
-
-        A cancelled check keeps its progress, so a client that repeats its request succeeds on any disk.
-        """
+        """Read these copies from the disk, and return the intact ones. The others are fetched again."""
         copies = self._files.copies
         intact = {content for content in contents if content.blob}
-        for content in intact:
-            if time.monotonic() - content.checked_s > _RESUME_CHECK_S:
-                content.checked_chunks = 0
-        chunks = [
-            (c, c.blob, n) for c in intact if c.blob for n in range(c.checked_chunks, c.manifest.chunks)
-        ]
+        chunks = [(c, c.blob, number) for c in intact if c.blob for number in range(c.manifest.chunks)]
         for start in range(0, len(chunks), _CHECK_CHUNKS):
             for content, number in await copies.on_disk(_damaged, chunks[start : start + _CHECK_CHUNKS]):
                 intact.discard(content)
                 await copies.read(content, partial(Blob.read_chunk, number=number), number)
-        await trio.lowlevel.checkpoint_if_cancelled()
-        for content in contents:
-            content.checked_chunks = 0
         return intact
 
     def keep(self, content: Content) -> None:
@@ -122,7 +105,4 @@ def _damaged(chunks: Iterable[tuple[Content, Blob, int]]) -> Sequence[tuple[Cont
             blob.read_chunk(number)
         except (Damaged, OSError):
             found.append((content, number))
-        else:
-            if number == content.checked_chunks:  # The progress never passes a damaged chunk.
-                content.checked_chunks, content.checked_s = number + 1, time.monotonic()
     return found
