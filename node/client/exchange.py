@@ -36,6 +36,7 @@ from node.client.request import (
     send_unchecked,
     trouble_in,
 )
+from node.http_client.advice import TIMEOUT_ADVICE
 from node.http_client.errors import NodeRefused, NodeUnreachable
 
 # A body up to this size is sent in one write with the head.
@@ -66,6 +67,7 @@ class Request(msgspec.Struct, frozen=True):
         check: reads a response whose status is good. What it raises counts as the node's answer.
         wait_s: how long a crowded node may keep the request in line. With 0 it refuses immediately, so that
             the caller can ask another node.
+        work_s: how long the node may work before it answers. Beyond `timeout_s`, it must answer probes.
     """
 
     method: str
@@ -78,6 +80,7 @@ class Request(msgspec.Struct, frozen=True):
     patience: Patience = Patience.STARTUP
     check: Callable[[NodeResponse], None] | None = None
     wait_s: float = 0.0
+    work_s: float = 0.0
 
 
 class NodeLost(NodeSilent):
@@ -179,7 +182,7 @@ class Exchange(msgspec.Struct, kw_only=True):
             self._leave_if_lost()
             silent_s = min(time.monotonic() - began_s, self.health.silent_s(self.address))
             if not has_turn and silent_s >= self.timeout_s:
-                raise NodeSilent(f"no node answers at {self.address.label} (timed out)")
+                raise NodeSilent(f"no node answers at {self.address.label} (timed out){TIMEOUT_ADVICE}")
 
     def _end_turn(self) -> None:
         if self._turn is not None:
@@ -252,7 +255,8 @@ class Exchange(msgspec.Struct, kw_only=True):
         self._connection = connection
         if self.on_socket is not None:
             self.on_socket(connection.sock.plain)
-        connection.sock.set_patience(self.timeout_s, self._on_silence)
+        overtime_s = self._overtime_s if request.work_s > self.timeout_s else None
+        connection.sock.set_patience(self.timeout_s, self._on_silence, overtime_s)
         if isinstance(request.body, bytes) and 0 < len(request.body) <= _JOIN_BYTES_MAX:
             connection.sock.join_next_writes()
         wait_s = int(min(request.wait_s, self.timeout_s / 2))  # The refusal must come before the timeout.
@@ -282,12 +286,18 @@ class Exchange(msgspec.Struct, kw_only=True):
         if not self.request.keeps_turn:
             self._end_turn()
 
+    def _overtime_s(self, waited_s: float) -> float:
+        """Probe the node, and return how much longer it may work. A failed probe leaves it no overtime."""
+        left_s = min(self.request.work_s - waited_s, self.timeout_s - self.health.silent_s(self.address))
+        self.health.probe_soon(self.address)
+        return left_s
+
     def _leave_if_lost(self, wait_s: float = 0.0) -> None:
         if self.health.is_lost(self.address, self.addresses, wait_s):
             self.pool.discard(self.address)
             if self._connection is not None:
                 self._connection.sock.abandon()
-            raise NodeLost(f"no node answers at {self.address.label} (it has failed a probe)")
+            raise NodeLost(f"no node answers at {self.address.label} (it has failed a probe){TIMEOUT_ADVICE}")
 
     def _note_failure(self, why: str) -> None:
         if self.closed is not None and self.closed.is_set():

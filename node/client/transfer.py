@@ -23,6 +23,9 @@ BLOCK_BYTES = 256 * 1024
 # A transfer gives up after this long without progress. Long enough for a node to restart.
 STALL_S = 30.0
 
+# A node that answers probes gets the time to read and hash a file at this speed.
+CHECK_BYTES_PER_S = 10_000_000
+
 _T = TypeVar("_T")
 
 
@@ -69,6 +72,7 @@ class FileTransfer:
     """The requests of one upload or download. `address` is the current node.
 
     `is_under_way` says that this is a part of work for which a node has already answered, as in a folder.
+    `concurrent` is the number of this client's transfers that share the node's disk, including this one.
     """
 
     def __init__(
@@ -80,9 +84,11 @@ class FileTransfer:
         *,
         is_under_way: bool = False,
         outages: Outages | None = None,
+        concurrent: int = 1,
     ) -> None:
         self._transport = transport or Transport()
         self._is_under_way = is_under_way
+        self._concurrent = concurrent
         self.outages = outages or Outages(lambda error: None)
         self.address = self._transport.health.order(addresses)[0]
         self._addresses = addresses
@@ -101,11 +107,21 @@ class FileTransfer:
 
     @contextmanager
     def ask(
-        self, method: str, path: str, body: Iterable[bytes] | None = None, headers: Mapping[str, str] = {}
+        self,
+        method: str,
+        path: str,
+        body: Iterable[bytes] | None = None,
+        headers: Mapping[str, str] = {},
+        *,
+        checked_bytes: int = 0,
     ) -> Generator[NodeResponse]:
+        """Ask the current node, which may have to read and hash `checked_bytes` before it answers."""
+        work_s = self._concurrent * checked_bytes / CHECK_BYTES_PER_S
         # An upload stays with a silent node: it would begin anew on the next, and could end on both.
         repeat = Repeat.ANY_TIME if method in ("GET", "HEAD") else Repeat.AFTER_FAILURE
-        request = Request(method, path, body, headers, repeat, is_long=True, wait_s=self._wait_s)
+        request = Request(
+            method, path, body, headers, repeat, is_long=True, wait_s=self._wait_s, work_s=work_s
+        )
         # After a redirect, the client's own nodes are no alternative.
         is_own = bool(self.address.ip) or self.address in self._addresses
         addresses = self._addresses if is_own else [self.address]

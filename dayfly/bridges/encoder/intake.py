@@ -118,7 +118,8 @@ class Intake:
 
         def attempt() -> FileView:
             headers = {"content-length": str(stored.size)}
-            with transfer.ask("PUT", path, self._bucket.read(stored), headers) as response:
+            body = self._bucket.read(stored)
+            with transfer.ask("PUT", path, body, headers, checked_bytes=stored.size) as response:
                 return response.decode(FileView)
 
         with naming(self._bucket):

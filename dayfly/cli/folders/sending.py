@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from dayfly.cli.attributes import manifest_in
 from dayfly.cli.clock import now_ms
-from dayfly.cli.folders.batch import FileWorkers, count_files
+from dayfly.cli.folders.batch import WORKERS, FileWorkers, count_files
 from dayfly.cli.folders.newest import newest_files
 from dayfly.cli.folders.paths import attributes_for, unmarked
 from dayfly.cli.folders.small_files import (
@@ -139,6 +139,7 @@ class FolderSender:
             self._life_ms = max(round(duration_s(self._options.ttl or "")), TTL_S_MIN) * 1000.0
         self._may_read = True
         self._has_batches = options.key_file is None
+        self._concurrent = 1  # how many uploads share the node's disk
         self._waits = FolderWait(client, "", 1, None)
 
     def send(self, draw: OnFileProgress | None) -> SentFolder:
@@ -196,6 +197,7 @@ class FolderSender:
             on_progress,
             self._client.transport,
             is_under_way=bool(self._plans),
+            concurrent=self._concurrent,
         )
 
     def _metadata(self, name: str) -> FileMetadata:
@@ -385,6 +387,7 @@ class FolderSender:
             groups = {name: [name] for name in names}
         sizes = {first: sum(manifests[name].size for name in group) for first, group in groups.items()}
         refused = list[str]()
+        self._concurrent = min(WORKERS, len(groups))
 
         def work(first: str, move: OnFileProgress) -> Mapping[str, _Stored]:
             if in_batches and travels_in_batch(manifests[first]):

@@ -51,7 +51,8 @@ def post_batch(
     encode = msgspec.json.Encoder().encode
     body = b"".join(part for line, data in files for part in (encode(line), b"\n", data))
     headers = {"content-type": OCTETS, "content-length": str(len(body))}
-    with transfer.ask("POST", f"/v1/file-batches?{urlencode(query)}", [body], headers) as response:
+    path, size = f"/v1/file-batches?{urlencode(query)}", sum(line.size for line, _ in files)
+    with transfer.ask("POST", path, [body], headers, checked_bytes=size) as response:
         view = response.decode(BatchView)
     if len(view.files) != len(files):
         raise NodeUnreachable(f"the response of {transfer.address.node} does not describe every file")

@@ -316,7 +316,9 @@ class FileSender:
         headers = self.metadata.headers(manifest)
         headers |= {"content-type": manifest.type, "content-length": str(manifest.size)}
         path = f"{file_path(self.metadata.id)}?{urlencode(query)}"
-        with self.transfer.ask("PUT", path, self._blocks(0), headers) as response:
+        with self.transfer.ask(
+            "PUT", path, self._blocks(0), headers, checked_bytes=manifest.size
+        ) as response:
             file = response.decode(FileView)
         return as_uploaded(file, self.transfer)
 
@@ -411,7 +413,8 @@ def tus_upload(transfer: FileTransfer, size: int) -> TusUpload:
     """Return an upload to the current node, which has not begun."""
 
     def ask(method: str, path: str, body: Iterable[bytes] | None, headers: Mapping[str, str]) -> Message:
-        with transfer.ask(method, path, body, headers) as response:
+        # After its restart, the node hashes the whole file in the request that finds the upload complete.
+        with transfer.ask(method, path, body, headers, checked_bytes=size) as response:
             return response.headers
 
     return TusUpload(ask, size)

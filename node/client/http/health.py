@@ -5,7 +5,8 @@ its node. So does a probe, except that it takes two good probes to make a node `
 just come back needs a moment to fetch what it has missed.
 
 A probe is `GET /readyz` on a connection and in a thread of its own. A node has at most one probe at a time.
-Only calls start probes, so an unused client has no threads. A client with one address never probes.
+Only calls start probes, so an unused client has no threads. A client with one address probes only while
+its node checks a large file.
 
 On a slow link, a probe outlasts its caller's wait, and its result serves the next caller. Whether a probe is
 late is judged by the probes of the other nodes, so no constant has to fit both a LAN and a satellite. So

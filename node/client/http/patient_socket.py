@@ -37,18 +37,28 @@ class PatientSocket:
         self.plain = plain
         self._timeout_s = 0.0
         self._on_silence: Callable[[bool], None] | None = None
+        self._overtime_s: Callable[[float], float] | None = None
         self._unacknowledged = 0  # bytes, at the last silence of this request
         self._holds_next = False
         self._held = b""
 
-    def set_patience(self, timeout_s: float, on_silence: Callable[[bool], None] | None = None) -> None:
+    def set_patience(
+        self,
+        timeout_s: float,
+        on_silence: Callable[[bool], None] | None = None,
+        overtime_s: Callable[[float], float] | None = None,
+    ) -> None:
         """Let each read or write wait `timeout_s`. `on_silence` runs after each `QUIET_S`, and may raise.
 
         It is told whether the node's machine has taken more of the request since the last call.
+
+        Once that machine has all bytes, `overtime_s` is given the length of the silence so far, first before
+        `timeout_s` is over. It returns how much longer to wait at least.
         """
         self._unacknowledged = 0
         self._timeout_s = timeout_s
         self._on_silence = on_silence
+        self._overtime_s = overtime_s
 
     def join_next_writes(self) -> None:
         """Send the next two writes as one. A node then reads the head and a small body in one step."""
@@ -83,10 +93,12 @@ class PatientSocket:
 
     def patiently(self, transfer: Callable[[memoryview], int], buffer: memoryview) -> int:
         """Call `send` or `recv_into` of the plain socket until it succeeds. Raises TimeoutError."""
-        deadline_s = time.monotonic() + self._timeout_s
+        began_s = time.monotonic()
+        deadline_s = began_s + self._timeout_s
         left_s = self._timeout_s
+        step_s = QUIET_S if self._overtime_s is None else min(QUIET_S, self._timeout_s / 2)
         while True:
-            wait_s = min(left_s, QUIET_S)
+            wait_s = min(left_s, step_s)
             if self.plain.gettimeout() != wait_s:
                 self.plain.settimeout(wait_s)
             try:
@@ -94,16 +106,21 @@ class PatientSocket:
                     return transfer(buffer)
             except TimeoutError as error:
                 # With an error number, it is the system that has given up on the connection.
-                if error.errno is not None or wait_s == left_s:
+                if error.errno is not None:
                     raise
-            before = self._unacknowledged
-            self._unacknowledged = unacknowledged_bytes(self.plain)
+                before = self._unacknowledged
+                self._unacknowledged = unacknowledged_bytes(self.plain)
+                more_s = 0.0
+                if self._overtime_s is not None and not self._unacknowledged:
+                    more_s = self._overtime_s(time.monotonic() - began_s)
+                if wait_s == left_s and more_s <= 0:
+                    raise
             is_sending = before > 0 and self._unacknowledged != before
             if is_sending:
                 deadline_s = time.monotonic() + self._timeout_s
             if self._on_silence is not None:
                 self._on_silence(is_sending)
-            left_s = max(deadline_s - time.monotonic(), 0.001)  # The answer may have come meanwhile.
+            left_s = max(deadline_s - time.monotonic(), more_s, 0.001)  # The answer may have come meanwhile.
 
 
 class _Reader(io.RawIOBase):

@@ -120,7 +120,9 @@ def test_an_unchanged_folder_costs_no_request_for_each_file(nodes, tmp_path, mon
         return [(result, file.reach.ok, file.reach.of) for result, file in outcome.files.values()]
 
     assert send() == [("sent", 2, 2)] * 3
-    monkeypatch.setattr(FileTransfer, "ask", lambda *given: paths.append(given[2]) or ask(*given))
+    monkeypatch.setattr(
+        FileTransfer, "ask", lambda *given, **more: paths.append(given[2]) or ask(*given, **more)
+    )
     assert send() == [("unchanged", 2, 2)] * 3
     assert [path for path in paths if path.startswith(("/v1/files/", "/v1/file-batches"))] == []
 
@@ -297,10 +299,10 @@ def bodies(monkeypatch):
     """The path and the body of each request that may carry files."""
     asked, ask = [], FileTransfer.ask
 
-    def spy(self, method, path, body=None, *more):
+    def spy(self, method, path, body=None, *more, **options):
         if body is not None:
             asked.append((path.partition("?")[0], b"".join(body := [*body])))
-        return ask(self, method, path, body, *more)
+        return ask(self, method, path, body, *more, **options)
 
     monkeypatch.setattr(FileTransfer, "ask", spy)
     return asked

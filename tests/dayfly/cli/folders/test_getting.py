@@ -144,12 +144,12 @@ def test_files_without_a_source_cost_one_wait_and_are_named_at_once(node, tmp_pa
     put(node, "lost/last", b"here")
     asked, told, ask = [], [], transfer.FileTransfer.ask
 
-    def spy(self, method, path, *more):
+    def spy(self, method, path, *more, **options):
         if path.endswith("?exact=1"):
             asked.append(path)
         if "last" in path:
             wait_until(lambda: told, "a lost file is named before the end")
-        return ask(self, method, path, *more)
+        return ask(self, method, path, *more, **options)
 
     monkeypatch.setattr(transfer.FileTransfer, "ask", spy)
     monkeypatch.setattr(getting, "small_batches", lambda files: [])

@@ -167,7 +167,9 @@ def test_small_files_come_in_one_request(sender, monkeypatch):
     files = {f"{number}": b"%d" % number for number in range(8)}
     sender.send("many/", files)
     paths, get = [], FileTransfer.ask
-    monkeypatch.setattr(FileTransfer, "ask", lambda *given: paths.append(given[2]) or get(*given))
+    monkeypatch.setattr(
+        FileTransfer, "ask", lambda *given, **more: paths.append(given[2]) or get(*given, **more)
+    )
     for _ in range(2):  # the second time, all are there
         assert sender.get("many/", sender.target / "copy") == (files, set())
         assert len([path for path in paths if not path.startswith("/v1/folders/")]) == 1
