@@ -5,7 +5,6 @@ are in units of F/u: the size of the file divided by one uplink. No program can 
 """
 
 import hashlib
-import importlib.util
 import os
 import shutil
 import subprocess
@@ -15,6 +14,7 @@ import time
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
+from functools import cache
 from itertools import pairwise
 from pathlib import Path
 
@@ -155,11 +155,8 @@ def _rsync(race: Race) -> Generator[None]:
 def _libtorrent(race: Race) -> Generator[None]:
     program, peers = Path(__file__).with_name("torrent_peer.py"), list[subprocess.Popen[bytes]]()
     for number, host in enumerate(race.hosts):
-        peers.append(
-            race.start(
-                host, sys.executable, "-Wignore", program, *(h.address for h in race.hosts[: number + 1])
-            )
-        )
+        addresses = [each.address for each in race.hosts[: number + 1]]
+        peers.append(race.start(host, _python_with_libtorrent(), "-Wignore", program, *addresses))
         _read_line(peers[-1])
     yield
     for peer in peers:
@@ -175,11 +172,19 @@ def _read_line(process: subprocess.Popen[bytes]) -> None:
         raise AssertionError(f"{process.args!r} has ended")
 
 
-def runners() -> dict[str, Runner | None]:
-    """Return all programs by name, with None for those that are not installed."""
-    return {
-        "dayfly": _dayfly,
-        "libtorrent": _libtorrent if importlib.util.find_spec("libtorrent") else None,
-        "nginx": _nginx if shutil.which("nginx") else None,
-        "rsync": _rsync if shutil.which("rsync") else None,
-    }
+@cache
+def _python_with_libtorrent() -> str:
+    """Return an interpreter that has libtorrent, or "". Debian's python3-libtorrent serves only its own."""
+    for python in filter(shutil.which, (sys.executable, "/usr/bin/python3")):
+        if subprocess.run([python, "-c", "import libtorrent"], capture_output=True).returncode == 0:
+            return python
+    return ""
+
+
+RUNNERS: dict[str, Runner] = {"dayfly": _dayfly, "libtorrent": _libtorrent, "nginx": _nginx, "rsync": _rsync}
+
+
+def is_installed(name: str) -> bool:
+    if name == "libtorrent":
+        return bool(_python_with_libtorrent())
+    return name == "dayfly" or shutil.which(name) is not None

@@ -43,11 +43,12 @@ def others_since(before: Usage) -> dict[str, float]:
     }
 
 
-def cpu_s(pid: int) -> float:
-    """User and system time, in ticks of 10 ms."""
-    # The process name in brackets may contain spaces. After it, fields 11 and 12 are utime and stime.
+def cpu_s(pid: int, *, children: bool = False) -> float:
+    """User and system time, in ticks of 10 ms. `children` adds the children that the process has reaped."""
+    # The process name in brackets may contain spaces. After it, fields 11 to 14 are utime, stime, cutime and
+    # cstime.
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / _TICKS_PER_S
+    return sum(map(int, fields[11 : 15 if children else 13])) / _TICKS_PER_S
 
 
 def exact_cpu_s(pid: int) -> float:

@@ -1,37 +1,96 @@
-"""Measure videos: how nodes share jobs and take them over, posts beside an encoder, and the loss of the node
-from which a browser plays."""
+"""Measure videos: a backlog beside plain ffmpeg, how nodes share jobs and take them over, posts beside an
+encoder, and the loss of the node from which a browser plays."""
 
 import json
 import os
 import shutil
 import signal
+import subprocess
 import time
 from collections.abc import Callable
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from scripts.benches.machine import cpu_s, usage
 from scripts.benches.nodes import Client, raw_of
 from scripts.benches.report import Case, Figures, Step, percentile
-from tests.clips import H264, Kind, make, script
+from tests.clips import H264, Kind, make, numbered, script
 from tests.files import put, wait_state
 from tests.processes import cluster, wait_until
 from tests.videos import job_events, sleeper, wait_video
 
-VIDEOS, WORK_S = 20, 4.0
+WORK_S = 4.0
+TURN_POSTS = 100
+
+# It is not H.264, so a node encodes both qualities instead of copying the better one.
+BACKLOG_FILM = Kind("-c:v mpeg4 -q:v 4", picture="1280x720:rate=30", seconds=5)
+
+# The qualities and the encoder settings that node/apps/media/plan.py chooses for that film.
+_X264 = "-c:v libx264 -preset veryfast -crf 23"
+_PLAIN_OUTPUTS = (
+    f"-map 0:v {_X264} -maxrate 2800k -bufsize 5600k v0.mp4 "
+    f"-map 0:v -s 854x480 {_X264} -maxrate 1400k -bufsize 2800k v1.mp4 "
+    "-map 0:a -c:a aac -b:a 128k -ac 2 -ar 48000 a0.mp4"
+)
 
 
-def measure_sharing(step: Step) -> Figures:
-    """Upload 20 videos to one node, first alone and then with two others. The encoder only sleeps."""
+def video_cases(name: str, videos: int, posts: int) -> list[Case]:
+    if name == "backlog":
+        film = make("film.mp4", BACKLOG_FILM)
+        return [
+            Case("ffmpeg", partial(measure_plain_backlog, film, videos)),
+            Case("dayfly", partial(measure_backlog, film, videos)),
+        ]
+    measures = {
+        "sharing": partial(measure_sharing, videos),
+        "takeover": measure_takeover,
+        "posts": partial(measure_posts, posts),
+        "failover": measure_failover,
+    }
+    return [Case(name, measures[name])]
+
+
+def measure_plain_backlog(film: bytes, videos: int, step: Step) -> Figures:
+    """Run ffmpeg for one video after the other. It may use all cores."""
+    with TemporaryDirectory() as folder:
+        Path(folder, "film.mp4").write_bytes(film)
+        command = f"ffmpeg -v error -nostdin -y -i film.mp4 {_PLAIN_OUTPUTS}".split()
+        began_s, before_s = time.monotonic(), usage().own_s
+        for number in range(videos):
+            step("encoding", number / videos)
+            subprocess.run(command, cwd=folder, check=True)
+        return {"all_s": time.monotonic() - began_s, "cpu_s": usage().own_s - before_s}
+
+
+def measure_backlog(film: bytes, videos: int, step: Step) -> Figures:
+    """Upload videos to a node with a disk, and wait until all are ready. Its programs' CPU time counts."""
+    with TemporaryDirectory() as folder, cluster("--data-dir", folder) as made:
+        node = made.add(multicast=False).wait_ready()
+        began_s, before_s = time.monotonic(), cpu_s(node.pid, children=True)
+        for number in range(videos):
+            put(node, f"{number}.mp4", numbered(film, number))
+        for number in range(videos):
+            step("encoding", number / videos)
+            wait_video(node, f"{number}.mp4")
+        took_s, used_s = time.monotonic() - began_s, cpu_s(node.pid, children=True) - before_s
+        if (encoded := job_events(node).count("encoded a video")) != videos:
+            raise AssertionError(f"the node encoded {encoded} of {videos} videos")
+    return {"all_s": took_s, "cpu_s": used_s}
+
+
+def measure_sharing(videos: int, step: Step) -> Figures:
+    """Upload videos to one node, first alone and then with two others. The encoder only sleeps."""
     took_s: list[float] = []
     events: list[str] = []
     for count in (1, 3):
         with TemporaryDirectory() as folder, cluster(*sleeper(Path(folder), WORK_S)) as made:
             nodes, began_s = made.start(count), time.monotonic()
-            for number in range(VIDEOS):
+            for number in range(videos):
                 put(nodes[0], f"{number}.mp4", b"film %d" % number)
-            for number in range(VIDEOS):
-                step(f"{count} nodes", number / VIDEOS)
+            for number in range(videos):
+                step(f"{count} nodes", number / videos)
                 wait_video(nodes[0], f"{number}.mp4")
             took_s.append(time.monotonic() - began_s)
             events = [event for node in nodes for event in job_events(node)]
@@ -57,7 +116,7 @@ def measure_takeover(step: Step) -> Figures:
         return {"beyond_the_work_s": time.monotonic() - began_s - WORK_S}
 
 
-def measure_posts(step: Step) -> Figures:
+def measure_posts(posts: int, step: Step) -> Figures:
     """Post records while the real ffmpeg encodes 720p, and while it is paused, in turns."""
     spans_ms: dict[int, list[float]] = {signal.SIGSTOP: [], signal.SIGCONT: []}
     with TemporaryDirectory() as folder, cluster() as made:
@@ -67,10 +126,11 @@ def measure_posts(step: Step) -> Figures:
         put(node, "film.avi", make("film.avi", Kind(H264, picture="1280x720:rate=30", seconds=2)))
         wait_until(lambda: node.get("/v1/videos/film.avi").get("progress") == 1, "ffmpeg runs")
         client = Client(node.port)
-        for turn in range(40):
-            step("posting", turn / 40)
+        turns = posts // TURN_POSTS
+        for turn in range(turns):
+            step("posting", turn / turns)
             os.kill(int(pid.read_text()), order := list(spans_ms)[turn % 2])
-            for number in range(100):
+            for number in range(TURN_POSTS):
                 time.sleep(0.005)
                 body = json.dumps({"raw": raw_of(f"{turn}-{number}")}).encode()
                 began_s = time.monotonic()
@@ -124,15 +184,3 @@ def measure_failover(step: Step) -> Figures:
                     figures["stalls"] += watcher.value("stalls")
             browser.close()
     return figures
-
-
-VIDEO_CASES = (
-    Case("sharing", measure_sharing, {"three_to_one": 0.4}),
-    Case("takeover", measure_takeover, {"beyond_the_work_s": 60}),
-    Case("posts", measure_posts, {"p99_ratio": 1.5}),
-    Case(
-        "failover",
-        measure_failover,
-        {"killed_seek_s": 2, "frozen_seek_s": 8, "cut_off_seek_s": 8, "stalls": 0},
-    ),
-)

@@ -7,9 +7,10 @@ from typing import Any
 import click
 
 from scripts.benches.cli.namespaces import run_on_hosts
-from scripts.benches.files import measure_race, runners
+from scripts.benches.files import RUNNERS, is_installed, measure_race
 from scripts.benches.large_file import measure_broadcast, measure_large_file
 from scripts.benches.options import also_closed, reported, several
+from scripts.benches.ranges import RANGES_COMPARED, range_cases
 from scripts.benches.report import Case, run_cases
 
 bench = click.Group()
@@ -21,7 +22,7 @@ bench = click.Group()
     "--uplink", default=25, show_default=True, type=click.IntRange(1), help="Of each host, in MB/s."
 )
 @click.option("--mib", default=256, show_default=True, type=click.IntRange(1), help="Size of the file.")
-@click.option("--only", multiple=True, type=click.Choice(list(runners())), help="Can be given several times.")
+@click.option("--only", multiple=True, type=click.Choice(list(RUNNERS)), help="Can be given several times.")
 @reported
 def files(hosts: int, uplink: int, mib: int, only: tuple[str, ...], **report: Any) -> None:
     """Measure how fast a file reaches all hosts. This needs root.
@@ -31,9 +32,9 @@ def files(hosts: int, uplink: int, mib: int, only: tuple[str, ...], **report: An
     more than 80 % busy, the figure says nothing.
     """
     cases: list[Case] = []
-    for name in only or runners():
-        if runner := runners()[name]:
-            cases.append(Case(name, partial(measure_race, runner, hosts, uplink, mib)))
+    for name in only or RUNNERS:
+        if is_installed(name):
+            cases.append(Case(name, partial(measure_race, RUNNERS[name], hosts, uplink, mib)))
         elif only:
             raise click.UsageError(f"{name} is not installed")
         else:
@@ -109,17 +110,45 @@ def folder_index(counts: tuple[int, ...], **report: Any) -> None:
 
 
 @bench.command()
-@click.argument("name", type=click.Choice(["sharing", "takeover", "posts", "failover"]))
+@click.option("--ranges", "count", default=500, show_default=True, type=click.IntRange(1))
 @reported
-def videos(name: str, **report: Any) -> None:
+def ranges(count: int, **report: Any) -> None:
+    """Measure how a node serves ranges of a file, as to a video player. This needs nginx.
+
+    One client asks for one range of 1 MiB after the other, over HTTP and over HTTPS.
+    """
+    if shutil.which("nginx") is None:
+        raise click.UsageError("nginx is not installed; run .ci/install")
+    for scheme in ("HTTP", "HTTPS"):
+        cases = range_cases(count, https=scheme == "HTTPS")
+        run_cases(f"ranges, {scheme}", cases, compared=RANGES_COMPARED, **report)
+
+
+@bench.command()
+@click.argument("name", type=click.Choice(["backlog", "sharing", "takeover", "posts", "failover"]))
+@click.option(
+    "--videos",
+    "count",
+    default=20,
+    show_default=True,
+    type=click.IntRange(1),
+    help="For backlog and sharing.",
+)
+@click.option("--posts", default=4_000, show_default=True, type=click.IntRange(200), help="For posts.")
+@reported
+def videos(name: str, count: int, posts: int, **report: Any) -> None:
     """Measure the jobs and the player of videos. This needs ffmpeg.
 
     \b
-    sharing   20 videos on three nodes, against one node
+    backlog   videos on one node, against a loop of plain ffmpeg
+    sharing   videos on three nodes, against one node
     takeover  how long a job waits after its node was killed
     posts     posts beside a running encoder
     failover  a browser loses its node; needs root and Chromium
     """
-    from scripts.benches.videos import VIDEO_CASES  # needs the packages for tests
+    from scripts.benches.videos import video_cases  # needs the packages for tests
 
-    run_on_hosts("videos", [case for case in VIDEO_CASES if case.name == name], **report)
+    if shutil.which("ffmpeg") is None:
+        raise click.UsageError("ffmpeg is not installed; run .ci/install")
+    compared = ("all_s", "cpu_s") if name == "backlog" else ()
+    run_on_hosts("videos", video_cases(name, count, posts), compared=compared, **report)
