@@ -5,8 +5,13 @@ Each figure is a median over several records, and every stream must get every re
 - `cpu_ms` is the server's CPU time for one record, and `last_ms` the time until the last stream has it.
 - `stall_ms` is the longest wait of a client that meanwhile posts to another topic, again and again.
 - `one_reader_ms` is the time from a post to its arrival while only one stream is open.
+- `subscribe_cpu_ms` is the server's mean CPU time for a new connection and its subscription.
+
+All streams follow the topic `all`. With `own_topics`, each also follows a topic of its own, as the ntfy app
+does over its one connection. The bare loop has no topics.
 """
 
+import json
 import socket
 import sys
 import tempfile
@@ -43,14 +48,20 @@ Exchange = tuple[bytes, bytes]
 
 
 class Dialect(NamedTuple):
-    subscribe: list[Exchange]
+    subscribe: Callable[[list[str]], list[Exchange]]
+    """Returns the exchanges that subscribe one connection to these topics."""
     publish: Exchange
     post_elsewhere: Exchange
 
     def authorized(self, login: Login) -> "Dialect":
-        exchanges = (*self.subscribe, self.publish, self.post_elsewhere)
-        *subscribe, publish, elsewhere = ((login.authorized(sent), answer) for sent, answer in exchanges)
-        return Dialect(subscribe, publish, elsewhere)
+        def authorize(exchange: Exchange) -> Exchange:
+            return login.authorized(exchange[0]), exchange[1]
+
+        return Dialect(
+            lambda topics: list(map(authorize, self.subscribe(topics))),
+            authorize(self.publish),
+            authorize(self.post_elsewhere),
+        )
 
 
 class Running(NamedTuple):
@@ -64,27 +75,38 @@ def _get(target: str, accept: str = "*/*") -> bytes:
     return f"GET {target} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept: {accept}\r\n\r\n".encode()
 
 
-def _http(*subscribe: Exchange) -> Dialect:
+def _http(subscribe: Callable[[list[str]], list[Exchange]]) -> Dialect:
     post = b"POST /%b HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n\r\n%b"
     publish, elsewhere = ((post % (topic, len(TEXT), TEXT), TEXT) for topic in (b"all", b"other"))
-    return Dialect(list(subscribe), publish, elsewhere)
+    return Dialect(subscribe, publish, elsewhere)
+
+
+def _stream(topics: list[str]) -> str:
+    return "/v1/stream?" + "&".join(f"prefix={topic}/" for topic in topics)
+
+
+def _websocket(topics: list[str]) -> list[Exchange]:
+    orders = (json.dumps({"op": "subscribe", "feed": topic, "prefix": f"{topic}/"}) for topic in topics)
+    return [(handshake("/v1/ws"), b"\r\n\r\n"), *((frame(order.encode()), b"subscribed") for order in orders)]
 
 
 FORMS = {
-    "sse": _http((_get("/v1/stream?prefix=all/"), b"keep-alive\n")),
+    "sse": _http(lambda topics: [(_get(_stream(topics)), b"keep-alive\n")]),
     # With a duration, each stream has another time in its cursors.
-    "ndjson": _http((_get("/v1/stream?prefix=all/&since=1s", "application/x-ndjson"), b"keepalive")),
-    "ws": _http(
-        (handshake("/v1/ws"), b"\r\n\r\n"), (frame(b'{"op":"subscribe","prefix":"all/"}'), b"subscribed")
+    "ndjson": _http(
+        lambda topics: [(_get(f"{_stream(topics)}&since=1s", "application/x-ndjson"), b"keepalive")]
     ),
-    "ntfy": _http((_get("/all/json"), b'"open"')),
+    "ws": _http(_websocket),
+    "ntfy": _http(lambda topics: [(_get(f"/{','.join(topics)}/json"), b'"open"')]),
 }
 _NATS = Dialect(
-    [(b"SUB all 1\r\nPING\r\n", b"PONG")],
+    lambda topics: [
+        (f"SUB {topic} {sid}\r\nPING\r\n".encode(), b"PONG") for sid, topic in enumerate(topics, 1)
+    ],
     (b"PUB all %d\r\n%b\r\nPING\r\n" % (len(TEXT), TEXT), b"PONG"),
     (b"PUB other 1\r\nx\r\nPING\r\n", b"PONG"),
 )
-_BARE = Dialect([(b"SUB", b"OK")], (TEXT, b"OK"), (b"PING", b"OK"))
+_BARE = Dialect(lambda _: [(b"SUB", b"OK")], (TEXT, b"OK"), (b"PING", b"OK"))
 
 Server = Callable[[], AbstractContextManager[Running]]
 
@@ -134,6 +156,7 @@ def stream_cases(
     others: bool,
     https: bool = False,
     closed: bool = False,
+    own_topics: bool = False,
 ) -> list[Case]:
     servers: dict[str, tuple[Server, Dialect]] = {}
     if release:
@@ -147,10 +170,13 @@ def stream_cases(
         servers["dayfly, HTTPS"] = _https_node, FORMS[form]
     if closed:
         servers["dayfly, closed"] = _closed_node, FORMS[form]
-    return [Case(name, partial(_measure, *server, streams, records)) for name, server in servers.items()]
+    shape = streams, records, own_topics
+    return [Case(name, partial(_measure, *server, *shape)) for name, server in servers.items()]
 
 
-def _measure(server: Server, dialect: Dialect, streams: int, records: int, step: Step) -> Figures:
+def _measure(
+    server: Server, dialect: Dialect, streams: int, records: int, own_topics: bool, step: Step
+) -> Figures:
     # The server ends first, so that it need not see each stream close.
     with ExitStack() as sockets, server() as (port, pid, readers_login, poster_login):
         dialect = dialect.authorized(poster_login)
@@ -159,7 +185,7 @@ def _measure(server: Server, dialect: Dialect, streams: int, records: int, step:
             reader = sockets.enter_context(
                 connect(port, f"127.0.0.{2 + number // PER_ADDRESS}", readers_login)
             )
-            for exchange in dialect.subscribe:
+            for exchange in dialect.subscribe(["all", f"own{number}"] if own_topics else ["all"]):
                 _ask(reader, exchange)
             return reader
 
@@ -168,7 +194,9 @@ def _measure(server: Server, dialect: Dialect, streams: int, records: int, step:
         alone_s = [_deliver(poster, dialect, readers, 0.005) for _ in range(records * 20)]
         time.sleep(1.1)  # The new streams must not get these records.
         step("subscribing", 0.2)
+        before_s = exact_cpu_s(pid)
         readers += map(subscribe, range(1, streams))
+        subscribing_s = exact_cpu_s(pid) - before_s
         poster = sockets.enter_context(connect(port, login=poster_login))
         _deliver(poster, dialect, readers, REST_S)
         step("delivering", 0.5)
@@ -179,7 +207,10 @@ def _measure(server: Server, dialect: Dialect, streams: int, records: int, step:
             cpu_s.append(exact_cpu_s(pid) - before_s)
         stall_s = [_longest_wait(poster, dialect, readers, 2 * median(last_s)) for _ in range(records)]
     times = {"cpu_ms": cpu_s, "stall_ms": stall_s, "last_ms": last_s, "one_reader_ms": alone_s}
-    return {name: median(values) * 1000 for name, values in times.items()}
+    figures = {name: median(values) * 1000 for name, values in times.items()}
+    if streams > 1:
+        figures["subscribe_cpu_ms"] = subscribing_s / (streams - 1) * 1000
+    return figures
 
 
 def _deliver(poster: socket.socket, dialect: Dialect, readers: list[socket.socket], rest_s: float) -> float:

@@ -179,18 +179,29 @@ def fanout(counts: tuple[int, ...], records: int, single_records: int, **report:
 @click.option("--form", default="sse", show_default=True, type=click.Choice(list(FORMS)))
 @click.option("--streams", "count", default=1000, show_default=True, type=click.IntRange(1, 10_000))
 @click.option("--records", default=9, show_default=True, type=click.IntRange(1))
+@click.option("--own-topics", is_flag=True, help="Give each stream a topic of its own beside the shared one.")
 @beside_release
 @click.option("--others", is_flag=True, help="Also measure ntfy, NATS and a bare loop.")
 @click.option("--https", is_flag=True, help="Also measure a node whose readers use HTTPS.")
 @also_closed
 @reported
 def streams(
-    form: str, count: int, records: int, release: str, others: bool, https: bool, closed: bool, **report: Any
+    form: str,
+    count: int,
+    records: int,
+    own_topics: bool,
+    release: str,
+    others: bool,
+    https: bool,
+    closed: bool,
+    **report: Any,
 ) -> None:
     """Measure one record's way to many streams."""
     if not allow_open_files(count + 1000):
         raise click.UsageError(f"{count} streams need more open files; raise `ulimit -Hn`")
-    cases = stream_cases(form, count, records, release, others=others, https=https, closed=closed)
+    cases = stream_cases(
+        form, count, records, release, others=others, https=https, closed=closed, own_topics=own_topics
+    )
     run_cases("streams", cases, compared=STREAMS_COMPARED, **report)
 
 
