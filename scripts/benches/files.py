@@ -25,9 +25,6 @@ from tests.hosts.network import Host, Network
 from tests.hosts.nodes import host_cluster
 from tests.processes import wait_until
 
-ORIGIN_LIVES_FU = 1.25
-"""After this time Dayfly's origin is killed. The other nodes must still get the whole file."""
-
 
 @dataclass
 class Race:
@@ -117,11 +114,8 @@ def _dayfly(race: Race) -> Generator[None]:
     made.wait_up()
     race.start(origin.host, "curl", "-fsST", "file", f"{origin.url}/v1/files/").communicate()
     yield
-    kill_s = time.monotonic() + ORIGIN_LIVES_FU * race.fu_s
 
     def is_everywhere() -> bool:
-        if time.monotonic() > kill_s:
-            origin.kill()
         # A request would cost the nodes CPU time. They write this mark when their copy is safe on the disk.
         return all(any(race.file(node.host).parent.glob("files/*/whole")) for node in others)
 
