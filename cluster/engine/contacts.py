@@ -45,7 +45,10 @@ class Contact(Struct, frozen=True, gc=False):
             registry is. A comparison with a peer that only lacks this node's records does not count.
         sync_age_s: see `Peer.sync_age_s`.
         can_agree: neither store is full, and pings compare records.
-        has_backlog: its pushes arrive late, so newer ones may still wait in its outbox.
+        is_crowded_out: its pushes arrive late, and the two have neither agreed nor compared since the link
+            came up or this node woke. Only a comparison finds what it took before, and waits behind them.
+        urgent_ms: while its urgent pushes arrive late, the time stamp of the last one. A link keeps their
+            order, so only newer urgent records may still wait in its outbox.
     """
 
     node_id: bytes
@@ -58,7 +61,8 @@ class Contact(Struct, frozen=True, gc=False):
     comparing: bool
     sync_age_s: float = 0.0
     can_agree: bool = True
-    has_backlog: bool = False
+    is_crowded_out: bool = False
+    urgent_ms: int | None = None
 
 
 class Contacts(Struct, frozen=True):
@@ -164,7 +168,10 @@ class ContactLog:
                 or node in self._registries_awaited,
                 sync_age_s=peer.sync_age_s(now.s),
                 can_agree=not reconciliation.cannot_agree(node) and reconciliation.has_window(peer),
-                has_backlog=_pushes_late(peer, now),
+                is_crowded_out=(
+                    peer.hello.records > 0 and not self._is_checked(node, peer) and _pushes_late(peer, now)
+                ),
+                urgent_ms=peer.urgent_ms if _is_late(peer, peer.urgent_s, peer.urgent_ms, now) else None,
             )
             for node, peer in self._membership.peers.items()
         ]
@@ -187,13 +194,16 @@ class ContactLog:
         peer takes meanwhile arrives by push, against the direction of the backlog. But nobody pushes what it
         took before the link came up or this node woke, so the two must have agreed or compared since.
         """
-        checked_s = max(self._reconciliation.compared_s.get(node, -inf), peer.synced_s or -inf)
         return (
-            checked_s > self._awake_s
+            self._is_checked(node, peer)
             and peer.is_slow
             and self._reconciliation.is_trailing(node)
             and not _pushes_late(peer, now)
         )
+
+    def _is_checked(self, node: bytes, peer: Peer) -> bool:
+        """Return whether the two have agreed or compared since the link came up and this node woke."""
+        return max(self._reconciliation.compared_s.get(node, -inf), peer.synced_s or -inf) > self._awake_s
 
     def _note_answer(self, node: bytes, now: Now) -> None:
         self._awaited_s.pop(node, None)
@@ -218,10 +228,15 @@ class ContactLog:
 
 def _pushes_late(peer: Peer, now: Now) -> bool:
     """Return whether old pushes still arrive, so that the peer has a backlog of its own for this node."""
-    if now.s >= peer.due_s(peer.pushed_s, ASK_TIMEOUT_S):
+    return _is_late(peer, peer.pushed_s, peer.pushed_ms, now)
+
+
+def _is_late(peer: Peer, arrived_s: float, stamp_ms: int, now: Now) -> bool:
+    """Return whether a push was old when it arrived, and arrived so recently that more may follow."""
+    if now.s >= peer.due_s(arrived_s, ASK_TIMEOUT_S):
         return False
-    arrived_ms = now.wall_ms - (now.s - peer.pushed_s) * 1000
-    return arrived_ms + peer.offset_ms - peer.pushed_ms > STABLE_AGE_MS
+    arrived_ms = now.wall_ms - (now.s - arrived_s) * 1000
+    return arrived_ms + peer.offset_ms - stamp_ms > STABLE_AGE_MS
 
 
 def timer_is_late(last: Now, now: Now, deadline_s: float) -> bool:

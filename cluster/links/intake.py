@@ -11,8 +11,10 @@ import trio
 from cluster.links.frames import let_others_run
 from cluster.links.link import Link
 from cluster.protocol.engine_io import Input, MessageReceived, RecordsReceived
-from cluster.protocol.messages import Have, Message, OpenLine, Page, Push
+from cluster.protocol.messages import Have, Message, OpenLine, Page, Push, WireRecord
 from cluster.protocol.replica import Replica
+from validator.record import ExtendedRecord
+from validator.special import is_urgent
 
 # Per step: under 1 ms with MD5 signatures, 8 ms with Ed25519. At 64, the fixed cost of a step takes
 # 15 % of a receiver's time (measured).
@@ -84,8 +86,16 @@ def admit_slice(replica: Replica, peer: bytes, message: Push | Page, part: slice
     admitted = replica.admit(records, peer.hex())
     if isinstance(message, Push):
         stamp_ms = records[-1].time_stamp if records else 0
-        return RecordsReceived(peer, admitted, message.origin, mesh=message.mesh, stamp_ms=stamp_ms)
+        urgent = bool(records) and _is_urgent(records[-1])
+        return RecordsReceived(
+            peer, admitted, message.origin, mesh=message.mesh, stamp_ms=stamp_ms, is_urgent=urgent
+        )
     # Request the next page with the first slice of this one, so that it is in flight meanwhile.
     ends_page = part.start == 0 if message.more else part.stop >= len(message.records)
     last = message.last if ends_page else None
     return RecordsReceived(peer, admitted, of_page=True, last=last, more=message.more)
+
+
+def _is_urgent(wire: WireRecord) -> bool:
+    # Urgency does not depend on the key, which would cost a second hash.
+    return is_urgent(ExtendedRecord(wire.id, wire.raw, wire.signature, b"", wire.label, 0))

@@ -70,6 +70,7 @@ class RecordsReceived(Struct, frozen=True):
     more: bool = False  # whether the peer has more records after this page
     mesh: int = 0  # see `Push.mesh`
     stamp_ms: int = 0  # the time stamp of the last record, if they came in a `Push`
+    is_urgent: bool = False  # whether that record overtakes ordinary ones
 
 
 class RecordsPosted(Struct, frozen=True):

@@ -322,8 +322,10 @@ class Reconciliation:
     def received(self, event: RecordsReceived, now: Now) -> list[Effect]:
         self.catch_up.received(event, now.s)
         if event.origin and event.stamp_ms:
-            self._peers[event.peer].pushed_s = now.s
-            self._peers[event.peer].pushed_ms = event.stamp_ms
+            peer = self._peers[event.peer]
+            peer.pushed_s, peer.pushed_ms = now.s, event.stamp_ms
+            if event.is_urgent:
+                peer.urgent_s, peer.urgent_ms = now.s, event.stamp_ms
         session = self._sessions.get(event.peer)
         if session is None:
             return []

@@ -6,9 +6,10 @@ import pytest
 
 from cluster.links.intake import ADMIT_RECORDS, Intake
 from cluster.protocol.engine_io import MessageReceived
-from cluster.protocol.messages import Page, Push
+from cluster.protocol.messages import Page, Push, WireRecord
 from cluster.protocol.replica import Admitted
 from tests.node.admissions import T0, make, wire
+from validator.series import PLAN_PREFIX
 
 PEER = bytes(16)
 
@@ -31,6 +32,15 @@ async def test_a_push_keeps_its_checksum_and_its_last_time_stamp():
     records = [wire(make(str(n), time_stamp=T0 + n)) for n in range(3)]
     (event,) = await events_of(Push(records, PEER, mesh=7))
     assert (event.origin, event.mesh, event.stamp_ms) == (PEER, 7, T0 + 2)
+
+
+@pytest.mark.parametrize(
+    ("id", "label", "is_urgent"),
+    [("a", "", False), ("a", "ttl: 60", False), ("a", "priority: 5", True), (f"{PLAN_PREFIX}a", "", True)],
+)
+async def test_a_push_tells_whether_it_has_overtaken_ordinary_records(id, label, is_urgent):
+    (event,) = await events_of(Push([WireRecord(id, "text", "", T0, label)], PEER))
+    assert event.is_urgent == is_urgent
 
 
 async def test_a_copy_ends_with_the_last_slice_of_its_last_page():

@@ -1,6 +1,7 @@
 """A house with checks, in which one machine can trail the others."""
 
 import base64
+from functools import partial
 from itertools import count, product
 
 from cluster.engine.contacts import WAKING_S
@@ -62,6 +63,11 @@ class Trailing(House):
         texts = (base64.b64encode(self.world.rng.randbytes(TEXT_BYTES * 3 // 4)) for _ in range(records))
         posts = [PostedRecord(raw.decode(), f"logs/{next(self._numbers)}", None, attributes) for raw in texts]
         host.admission.submit_many(posts, host.wall_ms())
+
+    def flood(self, seconds):
+        """Let `hub` and `pi` each post 50 ordinary records a second, about twice what a thin link carries."""
+        for second, name in product(range(seconds), ("hub", "pi")):
+            self.world.at(self.world.now_s + second, partial(self.burst, self[name], 50))
 
     def begin_check(self, name, kind="ping"):
         """Define a check on the hub, and return the time at which it is due.

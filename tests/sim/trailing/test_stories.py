@@ -1,5 +1,7 @@
 """A machine that only lacks records holds up no alarm, and one that may have the report does."""
 
+from functools import partial
+
 import pytest
 
 from tests.sim.trailing.cluster import Trailing
@@ -69,6 +71,65 @@ def test_an_alarm_waits_for_a_report_behind_the_trailing_machines_own_urgent_rec
     assert not house.has_report("hub", "job")
     house.run(60)
     assert (house.alarms("job"), house.has_report("hub", "job")) == ([], True)
+
+
+@pytest.mark.heavy
+def test_ordinary_records_in_both_directions_delay_an_alarm_only_by_one_comparison():
+    """The reports of another check are urgent, and arrive late too, but no backlog of them forms."""
+    house = trailing("thin")
+    house.stop(house["nas"], "leave")
+    house.begin_check("other")
+    due_s = house.begin_check("job")
+    house.run_to(due_s - 20)
+    house.flood(110)
+    for second in range(0, 110, 10):
+        house.world.at(house.world.now_s + second, partial(house.take_report, "pi", "other"))
+    house.run_to(due_s + 70)
+    assert house.alarms("job")
+    assert not house.alarms("other")
+
+
+@pytest.mark.heavy
+def test_each_alarm_waits_until_the_urgent_records_have_arrived_up_to_its_own_time():
+    house = trailing("thin")
+    house.stop(house["nas"], "leave")
+    dead_s = house.begin_check("dead")
+    house.run(50)
+    due_s = house.begin_check("job", "plan")
+    house.run_to(dead_s - 10)
+    for _ in range(55):  # `pi` needs over three seconds for each of these bursts.
+        house.burst(house["pi"], 100, priority="5")
+        house.run(1)
+    house.take_report("pi", "job")
+    house.run_to(due_s + 70)
+    assert (bool(house.alarms("dead")), house.has_report("hub", "job")) == (True, False)
+    assert house.world.run_until(lambda: house.has_report("hub", "job"), 75, every_s=1)
+    assert house.alarms("job") == []
+
+
+@pytest.mark.heavy
+def test_an_alarm_waits_while_ordinary_records_crowd_out_the_first_comparison_of_a_link():
+    """Nobody pushes a report from before the link came up, so it overtakes nothing."""
+    house = Trailing((64, 0.7, 10), seed=1)
+    house.stop(house["nas"], "leave")
+    due_s = house.begin_check("job", "plan")
+    for _ in range(30):
+        house.burst(house["hub"], 12)
+        house.run(1)
+    house.run_to(due_s - 70)
+    house.cut(house["pi"])
+    house.run(33)
+    house.take_report("pi", "job")
+    house.run(2)
+    house.heal()
+    assert house.world.run_until(lambda: house["pi"].links, 60, every_s=0.01)
+    house.burst(house["hub"], 700)
+    house.burst(house["pi"], 700)
+    house.flood(30)
+    house.run_to(due_s + 60)
+    assert not house.has_report("hub", "job")
+    assert house.world.run_until(lambda: house.has_report("hub", "job"), 80, every_s=1)
+    assert house.alarms("job") == []
 
 
 @pytest.mark.heavy
