@@ -130,7 +130,8 @@ def _metrics(node: Node) -> list["Metric"]:
 
 def _add_access(app: QuartTrio, node: Node, access: Access) -> Blueprint:
     """Connect `access` with the node's tokens and sessions. Return the routes of the login."""
-    access.named = NamedTokens(node.tokens, node.wall_ms, node.token_check.note_use)
+    check = node.token_check
+    access.named = NamedTokens(node.tokens, node.wall_ms, check.note_use, check.note_cut)
     node.tokens.on_revoked(lambda _: access.grant_watcher.check())
     own_secret = cache(partial(saved_secret, node.config.data_dir))
     sessions = Sessions(

@@ -44,6 +44,7 @@ class Grant:
         is_limited: some of the rights come from the table, so `Need.FLAGS` does not accept the grant.
         is_anonymous: the client sent no credentials, so a refusal is 401.
         is_valid: asked again while a request runs (`api.access.grant_watcher`). None if the grant cannot end.
+        on_cut: called after `is_valid` has ended a request.
     """
 
     read: Prefixes = ()
@@ -61,6 +62,7 @@ class Grant:
     is_push: bool = False
     posts_anything: bool = False
     is_valid: Callable[[], bool] | None = field(default=None, compare=False, repr=False)
+    on_cut: Callable[[], None] | None = field(default=None, compare=False, repr=False)
 
     @property
     def reads_everything(self) -> bool:

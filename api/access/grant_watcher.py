@@ -42,6 +42,8 @@ class GrantWatcher:
             scopes.discard(scope)
             if not scopes:
                 self._scopes.pop(is_valid, None)
+            if scope.cancel_called and grant.on_cut is not None:
+                grant.on_cut()
 
     def check(self) -> None:
         for is_valid, scopes in list(self._scopes.items()):

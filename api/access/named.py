@@ -28,12 +28,18 @@ class NamedTokens:
     Args:
         on_use: gets the entry of each token that a client shows, and the time by which it is judged. It gets
             a valid token again and again while its request runs, and an expired one only when it is refused.
+        on_cut: gets the same for each token whose running request has been ended.
     """
 
     def __init__(
-        self, table: Tokens, wall_ms: Callable[[], int], on_use: Callable[[Entry, int], None]
+        self,
+        table: Tokens,
+        wall_ms: Callable[[], int],
+        on_use: Callable[[Entry, int], None],
+        on_cut: Callable[[Entry, int], None],
     ) -> None:
         self._on_use = on_use
+        self._on_cut = on_cut
         self.table = table
         self._wall_ms = wall_ms
         self._grants: dict[bytes, tuple[tuple[Entry, ...], Grant, Grant]] = {}
@@ -79,6 +85,7 @@ class NamedTokens:
             is_limited=True,
             is_anonymous=not key,
             is_valid=partial(self._hold, entries, base),
+            on_cut=partial(self._note_cut, key),
         ).joined(base)
         if len(self._grants) >= GRANTS_KEPT:
             self._grants.clear()
@@ -94,6 +101,10 @@ class NamedTokens:
                 return False
             self._on_use(now, now_ms)
         return base.is_valid is None or base.is_valid()
+
+    def _note_cut(self, key: bytes) -> None:
+        if (entry := self.table.get(key)) is not None:
+            self._on_cut(entry, self._wall_ms())
 
 
 def _rights(entry: Entry) -> tuple[object, ...]:

@@ -186,7 +186,8 @@ class Sessions:
         def is_valid() -> bool:
             return self.now_s() < session.end_s and secret in self.secrets() and (holds is None or holds())
 
-        return replace(grant, is_valid=is_valid)
+        # A page asks again after a cut, and may then do without its login.
+        return replace(grant, is_valid=is_valid, on_cut=None)
 
     def _salt(self, subject: str) -> bytes:
         """A flag's secret is part of the signing key, so replacing it ends its sessions."""

@@ -1,15 +1,20 @@
 """Tokens that are replaced in time, too late, or never."""
 
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 
 import pytest
+import trio
 
 from cluster.tokens.entry import key_of
-from tests.routines.site import routine
+from tests.routines.site import SETTLE_S, routine
 
 REFUSING = "pi refusing an expired token"
 EXPIRES, EXPIRED = "the token 'router' that expires on", "the token 'router' that expired on"
 WARNING_ENDS, TROUBLE_ENDS = "no longer warns of the token 'router'", "no longer reports the expired token"
+
+# Time enough for the destination to hear of a warning.
+LEFT_S = 2 * SETTLE_S
 
 
 async def add(machine, name="router", **more):
@@ -117,6 +122,124 @@ async def test_a_successor_ends_the_trouble_unless_the_old_token_is_refused_over
     await site.skip(hours=1)
     await pi.shows()
     await site.hears(TROUBLE_ENDS)
+
+
+@asynccontextmanager
+async def subscribed(machine, header, path="/alerts/json"):
+    """Keep a feed open, as a client does that never connects again. Yields a wait for the feed's end."""
+    lines = [f"GET {path} HTTP/1.1", f"host: 127.0.0.1:{machine.port}", header]
+    is_websocket = path.endswith("/ws")
+    if is_websocket:
+        lines += ["connection: upgrade", "upgrade: websocket", "sec-websocket-version: 13"]
+        lines += ["sec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA=="]
+    else:
+        lines += ["connection: close"]
+
+    async def is_cut_off():
+        """A WebSocket ends with a frame that gives the reason."""
+        received = b""
+        while (piece := await stream.receive_some()) and b"expired" not in (received := received + piece):
+            pass
+
+    async with await trio.open_tcp_stream("127.0.0.1", machine.port) as stream:
+        await stream.send_all("\r\n".join([*lines, "", ""]).encode())
+        assert (await stream.receive_some()).split()[1] == (b"101" if is_websocket else b"200")
+        yield is_cut_off
+
+
+async def skip_to_the_end(site, days):
+    """Move the clocks to `LEFT_S` before the end of a token that has just been added for so many days."""
+    await site.skip(days=days, seconds=-SETTLE_S - LEFT_S)
+
+
+@pytest.mark.alarm(rings="token", ends="token")
+@pytest.mark.parametrize("path", ["/alerts/json", "/alerts/ws"])
+@routine
+async def test_a_subscriber_that_is_cut_off_at_the_end_of_its_token_rings(site, path):
+    pi = await site.start("pi")
+    token = await add(pi)
+    await skip_to_the_end(site, days=35)
+    async with subscribed(pi, f"authorization: Bearer {token}", path) as is_cut_off:
+        await site.hears(EXPIRES)
+        await site.wait(LEFT_S)
+        await is_cut_off()
+    await pi.shows(EXPIRED, fails=REFUSING)
+    await site.hears(EXPIRED)
+    await revoke(pi)
+    await pi.shows()
+    await site.hears(TROUBLE_ENDS, WARNING_ENDS)
+
+
+@pytest.mark.alarm(silent="token")
+@routine
+async def test_a_subscriber_that_is_cut_off_can_come_back_with_a_successor_of_any_age(site):
+    pi = await site.start("pi")
+    old, _ = await add(pi), await add(pi, expires_in="365d")
+    await skip_to_the_end(site, days=35)
+    async with subscribed(pi, f"authorization: Bearer {old}") as is_cut_off:
+        await site.hears(EXPIRES)
+        await site.wait(LEFT_S)
+        await is_cut_off()
+    await pi.shows()
+    await site.hears(WARNING_ENDS)
+
+
+@pytest.mark.alarm(silent="token")
+@routine
+async def test_the_cut_of_a_page_rings_nothing(site):
+    pi = await site.start("pi", read_token="another secret that nobody uses")
+    token = await add(pi)
+    await skip_to_the_end(site, days=35)
+    login = await pi.ask("POST", "/v1/session", {"secret": token})
+    cookie = f"cookie: {login.headers['set-cookie'].partition(';')[0]}"
+    async with subscribed(pi, cookie, "/v1/stream") as is_cut_off:
+        await site.hears(EXPIRES)
+        await site.wait(LEFT_S)
+        await is_cut_off()
+    await pi.shows(EXPIRED)
+
+
+@pytest.mark.alarm(silent="token")
+@routine
+async def test_the_cut_of_a_token_that_lives_for_a_week_rings_nothing(site):
+    pi = await site.start("pi")
+    token = await add(pi, expires_in="7d")
+    await skip_to_the_end(site, days=7)
+    async with subscribed(pi, f"authorization: Bearer {token}") as is_cut_off:
+        await site.wait(LEFT_S + SETTLE_S)
+        await is_cut_off()
+    await pi.shows()
+
+
+@pytest.mark.alarm(silent="token")
+@routine
+async def test_a_subscriber_that_has_moved_to_another_token_in_time_rings_nothing(site):
+    pi = await site.start("pi")
+    old, new = await add(pi), await add(pi, "router-02", expires_in="365d")
+    await skip_to_the_end(site, days=35)
+    async with subscribed(pi, f"authorization: Bearer {old}"):
+        await site.hears(EXPIRES)
+    async with subscribed(pi, f"authorization: Bearer {new}"):
+        await site.wait(LEFT_S)
+    await pi.shows(EXPIRED)
+
+
+@pytest.mark.alarm(ends="token", silent="token")
+@routine
+async def test_a_valid_use_clears_a_cut_by_a_clock_that_was_ahead(site):
+    pi = await site.start("pi")
+    token = await add(pi)
+    await site.skip(days=35, minutes=-10)
+    async with subscribed(pi, f"authorization: Bearer {token}") as is_cut_off:
+        await site.hears(EXPIRES)
+        pi.ahead_s = 600
+        await site.hears(EXPIRED)
+        await is_cut_off()
+    pi.ahead_s = 0
+    assert await use(pi, token) == 200
+    await site.skip(hours=2)
+    await site.hears(TROUBLE_ENDS)
+    await pi.shows(EXPIRED)
 
 
 async def outdated_cookie(site, machine, token):

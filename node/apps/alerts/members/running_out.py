@@ -6,7 +6,7 @@ A certificate or token goes through these states:
     expiring   a warning
     expired    the warning stays, and a trouble joins it. Without the warning, there is only the trouble.
 
-An expired token is a trouble only once a client has been refused with it.
+An expired token is a trouble only once a client has been refused with it, or was cut off at its end.
 Each text ends with "; " and the way out, because a destination gets nothing but the text.
 After a restart, each check learns from `Health.held` what it had found.
 """
@@ -128,6 +128,11 @@ class TokenCheck:
         # A use before the end shows that an earlier refusal came from a clock that was ahead.
         self._used[entry.key].refused_ms = wall_ms if wall_ms >= end_ms else 0
 
+    def note_cut(self, entry: Entry, wall_ms: int) -> None:
+        """Count a cut as a refusal, unless the client can come back with the token's successor."""
+        if self._successor_ms(entry, wall_ms) is None:
+            self.note_use(entry, wall_ms)
+
     def __call__(self) -> Iterator[HealthFinding]:
         wall_ms = self._wall_ms()
         if self._resumed_ms is None:
@@ -149,7 +154,7 @@ class TokenCheck:
     def _token_findings(
         self, used: _UsedToken, others: Mapping[str, bool], wall_ms: int
     ) -> Iterator[HealthFinding]:
-        has_ended, successor_ms = wall_ms >= used.end_ms, self._successor_ms(used, wall_ms)
+        has_ended, successor_ms = wall_ms >= used.end_ms, self._successor_ms(used.entry, wall_ms)
         if has_ended and successor_ms is not None:
             # The last refusal is not saved, so the wait begins anew after a restart.
             calm_ms = max(used.refused_ms, self._resumed_ms or 0) + TOKEN_REFUSED_MS
@@ -163,16 +168,14 @@ class TokenCheck:
         if has_ended and used.refused_ms:
             yield HealthFinding(used.kind, f"has {text}", False, "refusing an expired token")
 
-    def _successor_ms(self, used: _UsedToken, wall_ms: int) -> int | None:
+    def _successor_ms(self, token: Entry, wall_ms: int) -> int | None:
         """Return when the token's successor was made, or None if it has none."""
         if self._indexed_changes != self._tokens.changes:
             self._indexed_changes, self._by_name = self._tokens.changes, {}
             for entry in self._tokens.entries():
                 self._by_name.setdefault(entry.name, []).append(entry)
-        namesakes = self._by_name.get(used.entry.name, ())
-        later = (
-            each for each in namesakes if each.is_valid(max(wall_ms, used.end_ms)) and not each.anonymous
-        )
+        namesakes, ended_ms = self._by_name.get(token.name, ()), max(wall_ms, token.expires_ms or 0)
+        later = (each for each in namesakes if each.is_valid(ended_ms) and not each.anonymous)
         return max(map(self._made_ms, later), default=None)
 
     def _made_ms(self, entry: Entry) -> int:

@@ -122,14 +122,16 @@ def test_the_warning_of_a_token_is_right_again_once_a_wrong_clock_is_set(world):
 
 def test_an_open_feed_keeps_its_token_in_use(world):
     node, token = world.start(), world.token("phone", 90)
-    named = NamedTokens(world.tokens, world.wall_ms, node.tokens.note_use)
+    named = NamedTokens(world.tokens, world.wall_ms, node.tokens.note_use, node.tokens.note_cut)
     grant = named.grant(token, EVERYTHING)
     assert world.on(85, node) == []
     assert grant.is_valid()  # The server asks this as long as the feed is open.
     assert world.on(85, node) == ["token?"]
     world.day = 90
     assert not grant.is_valid()
-    assert world.on(90, node) == ["token?"]  # Its client may come back with another token.
+    assert world.on(90, node) == ["token?"]  # The question alone cuts nobody off.
+    grant.on_cut()
+    assert world.on(90, node) == ["token?", "token"]
 
 
 def test_short_lived_and_unused_tokens_stay_quiet(world):
