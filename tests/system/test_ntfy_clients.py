@@ -40,7 +40,8 @@ def notify(query="", **what):
 print(json.dumps([
     notify(title="Disk", body="full"),
     notify("?priority=high&tags=warning&format=markdown", title="Grüße", body="**bold**"),
-    notify(title="Log", body="я" * 1400),
+    notify(title="Log", body="я" * 2100),
+    notify("?format=markdown", title="Log", body="**я** " * 700),
     notify(body=r"Copy to \\\\nas\\new failed"),
     notify(body="a picture", attach=picture),
 ]))
@@ -51,12 +52,14 @@ def test_apprise(nodes: list[NodeProcess], tmp_path: Path) -> None:
     """Apprise speaks for many programs, such as Uptime Kuma. It takes any status but 200 for a failure."""
     picture = tmp_path / "picture.png"
     picture.write_bytes(b"\x89PNG\r\n\x1a\n\xff")
-    assert python(APPRISE, nodes[0].port, picture) == [True, True, True, True, True]
-    plain, rich, long, path, shot = messages(nodes[1], "apprise")
+    assert python(APPRISE, nodes[0].port, picture) == [True] * 6
+    plain, rich, long, long_rich, path, shot = messages(nodes[1], "apprise")
     assert (plain["title"], plain["message"]) == ("Disk", "full")
     assert (rich["title"], rich["priority"], rich["tags"]) == ("Grüße", 4, ["warning"])
     assert rich["content_type"] == "text/markdown"
-    assert (long["message"], "attachment" in long) == ("Log\n" + "я" * 1400, False)  # it was sent as a file
+    # These two were sent as files.
+    assert (long["title"], long["message"], "attachment" in long) == ("Log", "я" * 2100, False)
+    assert (long_rich["content_type"], long_rich["message"].count("**я**")) == ("text/markdown", 700)
     assert path["message"] == r"Copy to \\nas\new failed"
     assert (shot["message"], shot["attachment"]["name"]) == ("a picture", "picture.png")
 

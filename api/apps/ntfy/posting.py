@@ -43,9 +43,12 @@ _SNIFFED_FROM_BYTES: Final = 4_096
 
 _OCTETS: Final = "application/octet-stream"
 
-# Apprise sends a message of over 8,000 bytes of JSON as a file with such a name, and without `message`. It
-# escapes all but ASCII, so 1,400 Cyrillic letters are enough. Phones would show only the name.
-_APPRISE_TEXT_NAME: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\.txt")
+# Apprise sends a long message as a file with such a name, and without `message`. Phones would show only the
+# name. The first form is that of 2.4, from 8,000 bytes of JSON on, and the second that of 2.5, from 4,096
+# bytes of text on.
+_APPRISE_TEXT_NAME: Final = re.compile(
+    r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\.txt|[0-9]{14}-message\.(txt|md|html)"
+)
 
 # The TTL for `Cache: no`: long enough to reach all connected phones.
 UNCACHED_S: Final = 60

@@ -85,8 +85,15 @@ async def test_a_long_body_may_take_longer_than_a_short_one(virtual_clock):
         assert message["attachment"]["size"] == 70_001
 
 
-async def test_a_long_text_from_apprise_stays_a_text():
-    post = "/t?filename=0b1c6f0e-8d5a-4c53-9f0b-2a7d1e3c4b5a.txt"
+@pytest.mark.parametrize(
+    "name",
+    [
+        "0b1c6f0e-8d5a-4c53-9f0b-2a7d1e3c4b5a.txt",  # Apprise 2.4
+        *(f"20270103100625-message.{suffix}" for suffix in ("txt", "md", "html")),
+    ],
+)
+async def test_a_long_text_from_apprise_stays_a_text(name):
+    post = f"/t?filename={name}"
     async with live(HttpLimits(attachment_bytes_max=0)) as node:
         assert json.loads((await ask(node, "POST", post, body=b"Log\nfull")).body)["message"] == "Log\nfull"
         for target, body in ((post + "&message=look", b"a"), (post, b"\x89PNG\0")):  # these are files
