@@ -30,6 +30,7 @@ FORM_TEXT_BYTES_MAX: Final = 64 * 1024
 # else.
 FORM_FIELDS: Final = ("encode", *accepted_in(Place.UPLOAD))
 
+_BARE_BOUNDARY = re.compile(r';\s*boundary=([^\s;,"]+)', re.IGNORECASE)
 _BLANK_LINE = b"\r\n\r\n"
 # Browsers and curl send a backslash as it is, Go and older curl double it. Werkzeug would drop a single one.
 _FOLDER_MARK = re.compile(r'\\\\|\\(?!")')
@@ -90,6 +91,12 @@ class FormPart(NamedTuple):
     field: str
     filename: str
     type: str
+
+
+def boundary_of(content_type: str) -> str:
+    """Return a form's boundary. Werkzeug would end it at the first `=` or `/`, unless it is quoted."""
+    bare = _BARE_BOUNDARY.search(content_type)
+    return bare[1] if bare else parse_options_header(content_type)[1].get("boundary", "")
 
 
 # Werkzeug has such a parser. It adds a byte to a file if a piece of the body ends inside the last boundary,

@@ -1,0 +1,44 @@
+"""Every route that takes forms reads a boundary whole, even if it needs quotes and has none."""
+
+import pytest
+
+from api.apps.files.bodies import boundary_of
+
+TEXT = b"Report\r\n------------\r\nall well"
+
+
+@pytest.mark.parametrize(
+    ("parameters", "boundary"),
+    [
+        ("boundary====1798972221567===", "===1798972221567==="),
+        ("charset=utf-8;Boundary=a/b=:?; x=y", "a/b=:?"),
+        ('boundary="a b;="', "a b;="),
+        ("boundary=a, multipart/form-data", "a"),
+        ("xboundary=a", ""),
+    ],
+)
+def test_a_boundary_ends_with_its_parameter(parameters, boundary):
+    assert boundary_of(f"multipart/form-data; {parameters}") == boundary
+
+
+@pytest.fixture
+def node(shared_node):
+    return shared_node()
+
+
+def post_form(node, path, disposition):
+    body = b"------=_Part_1\r\nContent-Disposition: form-data; %s\r\n\r\n%s\r\n------=_Part_1--\r\n"
+    content_type = "multipart/form-data; boundary=----=_Part_1"
+    return node.ask("POST", path, body % (disposition, TEXT), content_type=content_type)
+
+
+@pytest.mark.parametrize("path", ["/v1/files", "/upload", "/broadcast"])
+def test_a_line_of_dashes_does_not_end_a_file(node, path):
+    name = f"dashes{path.replace('/', '-')}.txt"
+    assert post_form(node, path, b'name="file"; filename="%s"' % name.encode()).status in (200, 201)
+    (file,) = node.get(f"/v1/files?search={name}")["files"]
+    assert node.ask("GET", f"/v1/files/{file['id']}").body == TEXT
+
+
+def test_a_line_of_dashes_does_not_end_a_message(node):
+    assert post_form(node, "/dashes", b'name="message"').json()["message"] == TEXT.decode()
