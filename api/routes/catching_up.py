@@ -115,7 +115,7 @@ async def await_registry(node: Core) -> None:
 
 
 async def require_ready_if_preferred(node: Core) -> None:
-    if not node.ready and "caught-up" in request.headers.get("prefer", ""):
+    if not node.ready and "caught-up" in ",".join(request.headers.getlist("prefer")).lower():
         await require_ready(node)
 
 

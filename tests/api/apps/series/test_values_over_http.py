@@ -234,6 +234,9 @@ def test_a_node_that_is_catching_up_denies_no_value():
         answers += [late.ask("GET", each, prefer="caught-up") for each in (path("own/x"), "/v1/series")]
         answers += [late.ask("DELETE", path("own/x")), late.ask("PUT", "/v1/files/a?version=1", b"1")]
         assert list(map(refusal, answers)) == [(503, "catching-up")] * 6
+        # These two names differ, so they become two lines.
+        two_lines = late.ask("GET", path("own/x"), prefer="health", PREFER="Caught-Up")
+        assert (two_lines.status, "dayfly-health" in two_lines.headers) == (503, True)
         assert late.ask("GET", "/a/b").status == 503
         assert refusal(late.ask("DELETE", "/v1/files/f", prefer="caught-up")) == (503, "catching-up")
         receipt = late.ask("DELETE", "/v1/files/f").json()
