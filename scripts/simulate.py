@@ -16,6 +16,7 @@ With --scenario one large cluster starts, settles and is measured (docs/referenc
   partition    the cluster is cut into halves for --seconds while clients post to both
   churn        nodes are killed and replaced while clients post; --churn is the share per minute
   glomers      the task of Gossip Glomers: 25 nodes, links of 100 ms; --seconds adds a partition
+  idle         nobody posts for --seconds; only the start uses --member-list [shared]
 
 With --scenario, --nodes can be given several times. The result is a table with all sizes, or a picture
 (--plot).
@@ -44,6 +45,7 @@ Exit codes:
 import json
 import sys
 from dataclasses import replace
+from importlib.util import find_spec
 from pathlib import Path
 from time import perf_counter
 
@@ -170,6 +172,8 @@ def simulate(
         others = [value for name, value in given.items() if name not in ("everything", "minutes", "seed")]
         if any(value is not None and value is not False and value != () for value in others):
             raise click.UsageError("--all works only with --minutes and --seed")
+        if find_spec("pytest") is None:
+            raise click.UsageError("--all needs the test tools; ./scripts/test installs them")
         sys.exit(run_all(60 * (minutes or MINUTES_DEFAULT), first_new_seed() if seed is None else seed))
     if minutes is not None:
         raise click.UsageError("--minutes works only with --all")
@@ -199,7 +203,7 @@ def simulate(
         churn=CHURN_DEFAULT if churn is None else churn,
         link_ms=link_ms or usual.link_ms,
         seed=seed or 0,
-        shared=None if member_list is None else member_list == "shared",
+        shared=usual.shared if member_list is None else member_list == "shared",
     )
     _sizes_in_turn(scenario, setup, nodes or (usual.nodes,), plot, trace=trace, as_json=as_json)
 

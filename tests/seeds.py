@@ -6,8 +6,6 @@
 
 import os
 
-import pytest
-
 
 def parse_seeds(text):
     """Parse `COUNT` or `FROM-TO`, inclusive. Raises ValueError."""
@@ -17,6 +15,8 @@ def parse_seeds(text):
 
 def seeds(count, quick=None):
     """Return `count` seeds for `parametrize`. With `quick`, all after so many are heavy."""
+    import pytest  # scripts/simulate.py imports this module, and must run without the test tools.
+
     numbers = list(parse_seeds(os.environ.get("SEEDS", str(count))))
     if quick is None:
         return numbers

@@ -16,6 +16,7 @@ from rich.table import Table
 from scripts.simulations.show import progress_bar, show_line
 from tests.sim.glomers import GlomersReport, glomers
 from tests.sim.scale import Cluster, Setup
+from tests.sim.scale_idle import IdleReport, idle
 from tests.sim.scale_kills import origin_dies
 from tests.sim.scale_report import KillReport, Report
 from tests.sim.scale_scenarios import churn, crash, partition, steady
@@ -26,11 +27,12 @@ from tests.sim.world import Violation
 class Scenario:
     """A scenario and its defaults."""
 
-    run: Callable[[Cluster], Report | KillReport | GlomersReport]
+    run: Callable[[Cluster], Report | KillReport | GlomersReport | IdleReport]
     records: int
     seconds: float
     nodes: int = 100
     link_ms: float = 1.0
+    shared: bool | None = None  # see `Setup.shared`
 
 
 SCENARIOS = {
@@ -40,6 +42,7 @@ SCENARIOS = {
     "partition": Scenario(partition, 50, 30.0),
     "churn": Scenario(churn, 100, 20.0),
     "glomers": Scenario(glomers, 2_000, 0.0, 25, 100.0),
+    "idle": Scenario(idle, 0, 20.0, shared=True),
 }
 
 # The table's rows and their labels. The JSON has all figures.
@@ -77,6 +80,7 @@ _ROWS = {
     "islands": "separate parts of the cluster",
     "sync_rounds": "reconciliations",
     "sync_bytes": "reconciliation bytes",
+    "messages_per_node_and_s": "messages per node and second",
     "bytes_per_node_and_s": "bytes per node and second, total",
     "settled_s": "s until all nodes are connected",
     "virtual_s": "virtual time, s",

@@ -29,6 +29,21 @@ def run(*arguments: str, hash_seed: str = "0") -> "subprocess.CompletedProcess[s
     )
 
 
+def test_only_all_needs_the_test_tools() -> None:
+    """`./scripts/launch` installs none of them."""
+    program = f"""
+import runpy, sys
+sys.modules.update(pytest=None, hypothesis=None)
+simulate = runpy.run_path({str(SCRIPT)!r})["simulate"]
+simulate(["--scenario", "idle", "--nodes", "3", "--seconds", "1"], standalone_mode=False)
+simulate(["--all"])
+"""
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert "bytes per node and second" in ended.stdout, ended.stderr
+    assert ended.returncode == 2
+    assert "--all needs the test tools" in ended.stderr
+
+
 @pytest.mark.heavy
 def test_seeds_that_hold_end_with_figures_and_exit_code_0() -> None:
     """The result is a table on standard output, and nothing on standard error."""

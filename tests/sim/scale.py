@@ -143,6 +143,12 @@ class Cluster:
         if islands(before) != 1:
             raise Violation(f"the cluster is in {islands(before)} separate parts after {SETTLE_S_MAX:.0f} s")
 
+    def gossip_members(self) -> None:
+        """From now on, let each node keep its own member list."""
+        if self._members is not None:
+            self._members.hand_out(self.world.living())
+            self._members = None
+
     def kill(self, host: Host, *, power: bool = True) -> None:
         """Kill a node. If `power` is true, its machine stays on and resets the links."""
         host.crash(power=power)

@@ -52,6 +52,17 @@ class SharedMembers:
     def remove(self, host: "Host") -> None:
         self._publish(host, leaving=True)
 
+    def hand_out(self, hosts: list["Host"]) -> None:
+        """Give each node a whole list of its own. Their next facts are spread evenly over one period."""
+        facts = []
+        for place, host in enumerate(hosts, 1):
+            members = host.engine.members
+            members.__class__ = MemberList
+            members._known, members._by_digest, members._at, members._ids = {}, {}, {}, []
+            facts.append(wire_record(members.lookup(members.publish(host.now(), place / len(hosts)))))
+        for host in hosts:
+            host.engine.members.admit(facts, host.now(), Admitted())
+
     def _publish(self, host: "Host", *, leaving: bool) -> None:
         """Add a node's entry for all nodes at once, as if its message had reached all of them."""
         own = MemberList(host.node_id)
