@@ -25,6 +25,10 @@ class QuorumQueries:
         """Return the holders of each record so far, and the size of the cluster."""
         return self._engine.confirmations.counts(number)
 
+    def is_short(self, number: int) -> bool:
+        """Return whether the counts may be too low, because another node had no room for the query."""
+        return self._engine.confirmations.is_short(number)
+
     def holders(self, number: int) -> list[tuple[str, str, float]] | None:
         """Return (name, name of its relay, monotonic time) of each node that confirmed every record.
 

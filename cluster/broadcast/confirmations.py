@@ -6,6 +6,10 @@ relayed along shortest paths, so each answer names one node.
 
 With partial views (`onward`) this is the echo algorithm: a node answers only the peer that asked it first,
 with the sum of its subtree, so nobody is counted twice. If a node dies, its subtree drops out of the count.
+
+Nobody says when a client has stopped waiting, so a question stays until its timeout, or until newer ones
+evict it. A node that evicts an `onward` question could no longer correct its answer, so it answers 0. It
+keeps the key, because it would otherwise be counted again through a second peer.
 """
 
 from collections import Counter
@@ -23,6 +27,12 @@ from cluster.protocol.messages import CONFIRM_DIGESTS_MAX, NODES_MAX, Confirm, H
 # Per peer: 16 questions of the largest size. Beyond it the oldest is evicted. That one was usually answered
 # long ago; if not, its client times out.
 ASKED_DIGESTS_MAX = 4_096
+
+# The same with `onward`, where answers take longer: as many records as may wait on one node.
+ONWARD_DIGESTS_MAX = 32_768
+
+# The keys of evicted `onward` questions, for all peers: about 12 MB. Beyond it, new ones are refused.
+EVICTED_MAX = 65_536
 
 # The longest wait of a client.
 TTL_S_MAX = 60.0
@@ -55,6 +65,7 @@ class _Question(Struct, eq=False):
     of: int = 1  # the size of the cluster when this node asked
     grows: bool = False  # whether nodes that are reached later count too
     passed: frozenset[bytes] = frozenset()  # the peers to which it was relayed in this round
+    is_short: bool = False  # see `Held.is_short`
 
     def ask(self, peers: Iterable[bytes], now: Now) -> list[Effect]:
         left_ms = max(int((self.until_s - now.s) * 1000), 0)
@@ -81,6 +92,7 @@ class Confirmations:
         self._by_digest: dict[bytes, list[_Question]] = {}
         self._by_asker: dict[bytes, dict[_Key, _Question]] = {}  # the oldest first
         self._asker_digests: Counter[bytes] = Counter()
+        self._evicted: dict[_Key, float] = {}  # with `until_s`
         self._changed: dict[_Question, None] = {}  # answered at `_report_s` (an ordered set)
         self._report_s: float | None = None
         self._sweep_s: float | None = None
@@ -150,6 +162,10 @@ class Confirmations:
                 counts.append(0)
         return counts, question.of
 
+    def is_short(self, number: int) -> bool:
+        """Return whether the counts may be too low, because another node had no room for the question."""
+        return self._questions[self._node_id, number].is_short
+
     def arrivals(self, number: int) -> dict[bytes, float] | None:
         """Return when each node confirmed all records. None with `onward`, where answers are sums."""
         question = self._questions[self._node_id, number]
@@ -175,8 +191,11 @@ class Confirmations:
             known.answered = [0] * len(known.digests)  # its link was replaced: answer again
             return self._answer(known)
         digests = split_digests(message.digests)
-        if message.origin == self._node_id or not self._make_space(peer, len(digests), message.onward):
+        if message.origin == self._node_id or key in self._evicted:
             return []
+        if message.onward and len(self._evicted) >= EVICTED_MAX:
+            return [_no_room(peer, key, digests)]
+        effects = self._make_space(peer, len(digests), message.onward)
         until_s = now.s + min(message.life_ms / 1000, TTL_S_MAX)
         question = _Question(key, peer, digests, until_s, message.onward)
         if message.onward:
@@ -184,7 +203,7 @@ class Confirmations:
         question.answered, question.round = [0] * len(digests), message.round
         self._add(question)
         self._sweep_s = self._sweep_s or now.s + SWEEP_S
-        effects = self._answer(question)
+        effects += self._answer(question)
         if message.round:
             effects += self._pass_on(question, now)
         elif question.asked:
@@ -198,7 +217,10 @@ class Confirmations:
         return question.ask(new, now) if new else []
 
     def held(self, peer: bytes, message: Held, now: Now) -> list[Effect]:
-        question = self._questions.get((message.origin, message.number))
+        key = message.origin, message.number
+        if key in self._evicted:
+            return []
+        question = self._questions.get(key)
         if message.origin != self._node_id and not (question and question.onward):
             return self._relay(peer, message, question)
         peer = message.node or peer
@@ -206,6 +228,8 @@ class Confirmations:
             return []
         self.held_total += 1
         question.reported[peer] = message.counts
+        if message.is_short and not question.is_short:
+            question.is_short, question.answered = True, []  # It is news even if no count changes.
         if all(message.counts):
             question.whole_s.setdefault(peer, now.s)
         else:
@@ -249,7 +273,8 @@ class Confirmations:
             over = [q for q in foreign if q.until_s <= now.s]
             for question in over:
                 self._remove(question)
-            self._sweep_s = now.s + SWEEP_S if len(foreign) > len(over) else None
+            self._evicted = {key: until_s for key, until_s in self._evicted.items() if now.s < until_s}
+            self._sweep_s = now.s + SWEEP_S if len(foreign) > len(over) or self._evicted else None
         return effects
 
     # --- the table --------------------------------------------------------------------------------------
@@ -264,17 +289,18 @@ class Confirmations:
         if question.cut or counts == question.answered:
             return []
         question.answered = counts
-        return [Send(question.asker, Held(*question.key, counts))]
+        return [Send(question.asker, Held(*question.key, counts, is_short=question.is_short))]
 
-    def _make_space(self, asker: bytes, digests: int, onward: bool) -> bool:
-        """Evict the asker's oldest questions. Return whether the new one fits."""
-        while self._asker_digests[asker] + digests > ASKED_DIGESTS_MAX:
-            # With `onward`, forget nothing: another peer could repeat the forgotten question, and we would be
-            # counted twice.
-            if onward:
-                return False
-            self._remove(next(iter(self._by_asker[asker].values())))
-        return True
+    def _make_space(self, asker: bytes, digests: int, onward: bool) -> list[Effect]:
+        """Evict the asker's oldest questions, until a new one with so many digests fits."""
+        effects: list[Effect] = []
+        while self._asker_digests[asker] + digests > (ONWARD_DIGESTS_MAX if onward else ASKED_DIGESTS_MAX):
+            oldest = next(iter(self._by_asker[asker].values()))
+            self._remove(oldest)
+            if oldest.onward:
+                self._evicted[oldest.key] = oldest.until_s
+                effects.append(_no_room(asker, oldest.key, oldest.digests))
+        return effects
 
     def _add(self, question: _Question) -> None:
         self._questions[question.key] = question
@@ -295,3 +321,7 @@ class Confirmations:
             self._by_digest[digest].remove(question)
             if not self._by_digest[digest]:
                 del self._by_digest[digest]
+
+
+def _no_room(asker: bytes, key: _Key, digests: Collection[bytes]) -> Effect:
+    return Send(asker, Held(*key, [0] * len(digests), is_short=True))

@@ -229,6 +229,7 @@ class Held(msgspec.Struct, frozen=True, array_like=True):
     counts: Annotated[list[Nodes], Meta(max_length=CONFIRM_DIGESTS_MAX)]
     node: Origin = b""  # whose answer this is, if the sender only relays it
     relayed: Annotated[int, Meta(ge=0, le=255)] = 0  # how often; ends a loop while tables differ
+    is_short: bool = False  # whether a node of the sender's subtree had no room for the question
 
 
 class IHave(msgspec.Struct, frozen=True, array_like=True):

@@ -15,6 +15,7 @@ from typing import Self
 import trio
 
 from cluster.broadcast.dissemination import large_among
+from cluster.pacing import LogLimit
 from cluster.protocol.engine_io import Now
 from cluster.protocol.messages import CONFIRM_DIGESTS_MAX
 from cluster.service import ClusterService
@@ -68,6 +69,7 @@ class Waiters:
         self._confirmed_s = -math.inf  # when any peer last confirmed a record
         self._probed_s = -math.inf  # when `_probe` last asked them
         self._probe = ExitStack()
+        self._short_log = LogLimit()
         self.reach = Histogram(REACH_BOUNDS_S)
         cluster.quorum.on_counts = self._counts_changed
 
@@ -123,6 +125,13 @@ class Waiters:
     def confirmed(self) -> None:
         self._failed_peers, self._confirmed_s = frozenset(), self.clock().s
 
+    def log_short(self) -> None:
+        if self._short_log.allows(self.clock().s):
+            _log.warning(
+                "a receipt may count too few nodes, because a peer had no room for its question;"
+                " wait for fewer records, or with a shorter timeout"
+            )
+
     def close(self) -> None:
         """End all waits, for shutdown."""
         self.closing = True
@@ -158,6 +167,8 @@ class Waiter:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._waiters.waiting_records -= self._records
+        if any(map(self._cluster.quorum.is_short, self._questions)):
+            self._waiters.log_short()
         for question in self._questions:
             del self._waiters.by_question[question]
             self._cluster.quorum.forget(question)

@@ -175,3 +175,19 @@ def test_above_the_full_mesh_everybody_is_counted_once() -> None:
         world.run(0.2)
         assert host.engine.confirmations.counts(number) == ([40], 40)
         assert len(host.links) < 39
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+@pytest.mark.heavy_after_first
+def test_above_the_full_mesh_endless_questions_count_exactly(is_frozen, monkeypatch) -> None:
+    """Each node evicts many questions. A frozen node is still a member, but must not be counted."""
+    monkeypatch.setattr("cluster.broadcast.confirmations.ONWARD_DIGESTS_MAX", 4)
+    world, hosts = cluster(6, (4, 3), {})
+    if is_frozen:
+        hosts[-1].pause()
+    for number in range(40):
+        post(world, hosts[0], number, contested=False)
+        world.run(0.05)
+        assert hosts[0].engine.confirmations.counts(number) == ([6 - is_frozen], 6)
+        assert not hosts[0].engine.confirmations.is_short(number)
+        hosts[0].feed(WaitEnded(number))

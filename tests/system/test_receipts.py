@@ -111,3 +111,27 @@ def _post(node: NodeProcess, path: str, answers: list[Answer]) -> threading.Thre
     thread = threading.Thread(target=lambda: answers.append(node.ask("PUT", path, "raw")))
     thread.start()
     return thread
+
+
+@pytest.mark.heavy
+def test_above_the_full_mesh_only_a_receipt_beyond_the_limit_is_too_low_and_the_log_says_so() -> None:
+    with cluster("--mesh-max", "4") as c:
+        c.constants["cluster.broadcast.confirmations.ONWARD_DIGESTS_MAX"] = 256
+        nodes = [c.add() for _ in range(5)]
+        wait_until(lambda: all(n.answers for n in nodes), "all are ready")
+        node, path = nodes[0], "/v1/records?wait=all&timeout="
+
+        def is_confirmed_by_echo() -> bool:
+            told = node.ask("POST", f"{path}1s", "raw").json()["reach"]
+            return (told["ok"], told.get("scope")) == (5, "tree")
+
+        def confirmed(count: int, timeout: str) -> int:
+            body = '{"raw": "x"}\n' * count
+            answer = node.ask("POST", path + timeout, body, content_type="application/x-ndjson")
+            return answer.body.count(b'"reach":{"ok":5,"of":5')
+
+        wait_until(is_confirmed_by_echo, "the nodes have partial views")
+        assert [confirmed(200, "60s") for _ in range(8)] == [200] * 8
+        assert "too few nodes" not in node.log.read_text()
+        assert confirmed(2_000, "3s") < 2_000
+        node.wait_logged("a receipt may count too few nodes")

@@ -6,15 +6,23 @@ has the record.
 
 import itertools
 from collections.abc import Sequence
+from types import SimpleNamespace
 
 import pytest
 
-from cluster.broadcast.confirmations import ASKED_DIGESTS_MAX, SWEEP_S, TTL_S_MAX, Confirmations
+from cluster.broadcast.confirmations import (
+    ASKED_DIGESTS_MAX,
+    ONWARD_DIGESTS_MAX,
+    SWEEP_S,
+    TTL_S_MAX,
+    Confirmations,
+)
 from cluster.protocol import engine_io as io
 from cluster.protocol.codec import split_digests
 from cluster.protocol.engine_io import NotifyWaiter, Now, Send, WaitStarted
 from cluster.protocol.items import Items
 from cluster.protocol.messages import CONFIRM_DIGESTS_MAX, NODES_MAX, Confirm, Held
+from node.replication.waiting import AWAITED_RECORDS_MAX
 from storage import MemoryStore, StoreLimits
 from tests.fakes.mesh import Mesh, MeshNode
 
@@ -311,13 +319,48 @@ def test_a_sum_is_never_larger_than_the_next_node_accepts() -> None:
     assert answers(confirmations.tick(at(due_s))) == [(peer(2), [NODES_MAX])]
 
 
-def test_a_new_question_is_refused_if_too_many_are_open() -> None:
-    """If the node forgot an older question instead, it could later answer it twice."""
-    confirmations = Confirmations(peer(9), [], FakeReplica())
-    for number in range(ASKED_DIGESTS_MAX // CONFIRM_DIGESTS_MAX):
-        some = [digest(i) for i in range(CONFIRM_DIGESTS_MAX)]
-        confirmations.confirm(peer(1), confirm(number, *some, onward=True), at(0))
-    before = len(confirmations)
+def crowd_out(confirmations: Confirmations, asker: bytes) -> list[io.Effect]:
+    """Ask until all earlier questions of this peer are evicted. Return the effects of the last question."""
+    some = [digest(1_000 + i) for i in range(CONFIRM_DIGESTS_MAX)]
+    for number in range(ONWARD_DIGESTS_MAX // CONFIRM_DIGESTS_MAX):
+        effects = confirmations.confirm(asker, confirm(100 + number, *some, onward=True), at(0))
+    return effects
 
-    assert confirmations.confirm(peer(1), confirm(99, digest(1), onward=True), at(0)) == []
-    assert len(confirmations) == before
+
+def test_an_evicted_question_is_answered_with_zero_and_never_again() -> None:
+    """The origin is a peer too, so a late answer from the subtree could be relayed to it."""
+    peers = [peer(n) for n in (1, 2, 3)]
+    topology = SimpleNamespace(next_hop=lambda node: node)
+    confirmations = Confirmations(peer(9), peers, FakeReplica(digest(1)), topology)
+    question = confirm(1, digest(1), onward=True)
+    assert answers(confirmations.confirm(peer(2), question, at(0))) == [(peer(2), [1])]
+    assert crowd_out(confirmations, peer(2))[0] == Send(peer(2), Held(peer(1), 1, [0], is_short=True))
+
+    assert confirmations.confirm(peer(3), question, at(1)) == []
+    assert confirmations.held(peer(3), Held(peer(1), 1, [1]), at(1)) == []
+    confirmations.tick(at(2))
+    assert (len(confirmations), confirmations.deadline_s) == (0, None)
+
+
+def test_a_new_question_is_refused_while_too_many_keys_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.broadcast.confirmations.EVICTED_MAX", 1)
+    confirmations = Confirmations(peer(9), [], FakeReplica(digest(1)))
+    confirmations.confirm(peer(1), confirm(1, digest(1), onward=True), at(0))
+    crowd_out(confirmations, peer(1))
+    question = confirm(2, digest(1), onward=True)
+    assert confirmations.confirm(peer(1), question, at(1)) == [
+        Send(peer(1), Held(peer(1), 2, [0], is_short=True))
+    ]
+    confirmations.tick(at(2))
+    assert answers(confirmations.confirm(peer(1), question, at(2))) == [(peer(1), [1])]
+
+
+def test_a_node_passes_on_that_its_subtree_had_no_room() -> None:
+    confirmations = Confirmations(peer(9), [peer(3)], FakeReplica(digest(1)))
+    confirmations.confirm(peer(2), confirm(1, digest(1), onward=True), at(0))
+    confirmations.held(peer(3), Held(peer(1), 1, [0], is_short=True), at(0))
+    assert confirmations.tick(at(0.5)) == [Send(peer(2), Held(peer(1), 1, [1], is_short=True))]
+
+
+def test_peers_have_room_for_all_that_may_wait_on_one_node() -> None:
+    assert ONWARD_DIGESTS_MAX >= AWAITED_RECORDS_MAX
