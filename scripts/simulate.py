@@ -16,7 +16,7 @@ With --scenario one large cluster starts, settles and is measured (docs/referenc
   partition    the cluster is cut into halves for --seconds while clients post to both
   churn        nodes are killed and replaced while clients post; --churn is the share per minute
   glomers      the task of Gossip Glomers: 25 nodes, links of 100 ms; --seconds adds a partition
-  idle         nobody posts for --seconds; only the start uses --member-list [shared]
+  idle         nobody posts for --seconds, with --mesh-max 8; only the start uses --member-list [shared]
 
 With --scenario, --nodes can be given several times. The result is a table with all sizes, or a picture
 (--plot).
@@ -203,6 +203,7 @@ def simulate(
         churn=CHURN_DEFAULT if churn is None else churn,
         link_ms=link_ms or usual.link_ms,
         seed=seed or 0,
+        mesh=usual.mesh,
         shared=usual.shared if member_list is None else member_list == "shared",
     )
     _sizes_in_turn(scenario, setup, nodes or (usual.nodes,), plot, trace=trace, as_json=as_json)

@@ -33,6 +33,7 @@ class Scenario:
     nodes: int = 100
     link_ms: float = 1.0
     shared: bool | None = None  # see `Setup.shared`
+    mesh: tuple[int, int] = Setup().mesh
 
 
 SCENARIOS = {
@@ -42,7 +43,8 @@ SCENARIOS = {
     "partition": Scenario(partition, 50, 30.0),
     "churn": Scenario(churn, 100, 20.0),
     "glomers": Scenario(glomers, 2_000, 0.0, 25, 100.0),
-    "idle": Scenario(idle, 0, 20.0, shared=True),
+    # A start would take minutes if it led through a large full mesh.
+    "idle": Scenario(idle, 0, 5.0, shared=True, mesh=(8, 6)),
 }
 
 # The table's rows and their labels. The JSON has all figures.

@@ -153,6 +153,17 @@ def test_every_scenario_tells_its_figures_as_json(scenario: str) -> None:
 
 
 @pytest.mark.heavy
+def test_the_short_start_of_idle_gives_the_figures_of_a_real_one() -> None:
+    arguments = ["--scenario", "idle", "--nodes", "20", "--seconds", "20", "--json", "--member-list"]
+    short, real = (
+        json.loads(CliRunner().invoke(simulate, [*arguments, start]).stdout)
+        for start in ("shared", "gossiped")
+    )
+    for figure in ("messages_per_node_and_s", "bytes_per_node_and_s"):
+        assert short[figure] == pytest.approx(real[figure], rel=0.25)
+
+
+@pytest.mark.heavy
 def test_a_scenario_replays_exactly() -> None:
     """The same seed gives the same events and figures, except for the real time that it took."""
     arguments = ["--scenario", "churn", "--nodes", "8", "--records", "5", "--loss", "0.05", "--json"]

@@ -2,11 +2,14 @@
 
 from dataclasses import asdict, dataclass
 
+from cluster.membership.member_list import FACT_S
 from tests.sim.scale import Cluster
 from tests.sim.world import Violation
 
-# The first member facts are flooded, until their tree has formed.
-WARM_S = 5.0
+# Member facts are announced in batches of a second.
+WARM_S = 2.0
+# After a start without the shared list, each node's facts must first grow their tree.
+COLD_WARM_S = 2 * FACT_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,8 +25,9 @@ class IdleReport:
 def idle(cluster: Cluster) -> IdleReport:
     """Count all frames. Each node gossips its own member list, even if the nodes have started with one."""
     world, setup = cluster.world, cluster.setup
-    cluster.gossip_members()
-    cluster.run(WARM_S, "warming up")
+    if setup.nodes > setup.mesh[0]:  # A full mesh has no member list.
+        cluster.gossip_members()
+    cluster.run(WARM_S if setup.shared else COLD_WARM_S, "warming up")
     cluster.probe.reset()
     before_bytes = world.totals["bytes"]
     cluster.run(setup.seconds, "idling")

@@ -37,6 +37,19 @@ class _Reader(MemberList):
         """Remove nothing. `SharedMembers.remove` removes nodes from the list."""
 
 
+def _grow_tree(tree: bytes, root: "Host", by_id: dict[bytes, "Host"]) -> None:
+    parents, queue = {root.node_id: root.node_id}, [root]
+    for host in queue:
+        trees, parent = host.engine._dissemination._tier.trees, parents[host.node_id]
+        trees.plant(tree, parent, host.links)
+        if host is not root:
+            trees.received_first(tree, parent)
+        for child in [peer for peer in host.links if peer not in parents]:
+            parents[child] = host.node_id
+            trees.grafted(tree, child)
+            queue.append(by_id[child])
+
+
 class SharedMembers:
     def __init__(self) -> None:
         self._list = MemberList(bytes(16))
@@ -53,13 +66,18 @@ class SharedMembers:
         self._publish(host, leaving=True)
 
     def hand_out(self, hosts: list["Host"]) -> None:
-        """Give each node a whole list of its own. Their next facts are spread evenly over one period."""
-        facts = []
+        """Give each node a whole list of its own, as in a cluster that has run for a while.
+
+        Their next facts are spread evenly over one period, and follow trees of shortest paths.
+        """
+        facts, by_id = [], {host.node_id: host for host in hosts}
         for place, host in enumerate(hosts, 1):
             members = host.engine.members
             members.__class__ = MemberList
             members._known, members._by_digest, members._at, members._ids = {}, {}, {}, []
-            facts.append(wire_record(members.lookup(members.publish(host.now(), place / len(hosts)))))
+            digest = members.publish(host.now(), place / len(hosts))
+            facts.append(wire_record(members.lookup(digest)))
+            _grow_tree(members.tree(digest), host, by_id)
         for host in hosts:
             host.engine.members.admit(facts, host.now(), Admitted())
 
