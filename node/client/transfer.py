@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.client.cancellation import sleep
-from node.client.http.policy import Patience, RequestError, Step, decide, pause_s, wait_in_line_s
+from node.client.http.policy import Patience, RequestError, Step, decide, pause_s, place_in_line
 from node.client.request import NodeAddress, NodeResponse, NodeSilent, join_reasons
 from node.client.transport import Repeat, Request, Transport
 from node.http_client.errors import CATCHING_UP, NodeRefused, NodeUnreachable
@@ -95,7 +95,7 @@ class FileTransfer:
         self.timeout_s = timeout_s
         self._on_progress = on_progress
         self._reported_s = 0.0
-        self._wait_s = 0.0  # see `Request.wait_s`
+        self._line = dict[str, float]()  # from `place_in_line`
         self._furthest = Counter[str]()  # by node; bytes that are sent again are no progress
 
     def report(self, progress: FileProgress) -> None:
@@ -117,11 +117,10 @@ class FileTransfer:
     ) -> Generator[NodeResponse]:
         """Ask the current node, which may have to read and hash `checked_bytes` before it answers."""
         work_s = self._concurrent * checked_bytes / CHECK_BYTES_PER_S
+        wait_s = self._line.pop(self.address.label, 0.0)
         # An upload stays with a silent node: it would begin anew on the next, and could end on both.
         repeat = Repeat.ANY_TIME if method in ("GET", "HEAD") else Repeat.AFTER_FAILURE
-        request = Request(
-            method, path, body, headers, repeat, is_long=True, wait_s=self._wait_s, work_s=work_s
-        )
+        request = Request(method, path, body, headers, repeat, is_long=True, wait_s=wait_s, work_s=work_s)
         # After a redirect, the client's own nodes are no alternative.
         is_own = bool(self.address.ip) or self.address in self._addresses
         addresses = self._addresses if is_own else [self.address]
@@ -162,7 +161,7 @@ class FileTransfer:
         deadline_s, failed_rounds = 0.0, 0
         self._transport.health.check_best(self._addresses)
         while True:
-            errors: list[RequestError] = []
+            failures: dict[str, RequestError] = {}
             for address in self.each_node():
                 while True:
                     self.address, before = address, self._furthest.total()
@@ -176,10 +175,9 @@ class FileTransfer:
                             deadline_s, failed_rounds = now_s + STALL_S, 0
                         hangs = isinstance(error, NodeSilent) or now_s - self._reported_s >= self.timeout_s
                         if hangs or not moved:
-                            errors.append(error)
+                            failures[address.label] = error
                             break
-                    finally:
-                        self._wait_s = 0.0
+            errors = list(failures.values())
             refusals = [error for error in errors if isinstance(error, NodeRefused)]
             refusals.sort(key=lambda refusal: refusal.code == CATCHING_UP)  # a ready node knows better
             busy = any(refusal.status == 429 for refusal in refusals)
@@ -196,7 +194,7 @@ class FileTransfer:
                 self.outages.on_wait(failure)
             sleep(min(pause_s(passing), left_s))
             failed_rounds += 1
-            self._wait_s = wait_in_line_s(failed_rounds, deadline_s - time.monotonic())
+            self._line = place_in_line(failures, failed_rounds, deadline_s - time.monotonic())
 
     def _is_gone(self) -> bool:
         """Return whether the current node has stopped during work that is under way.

@@ -29,7 +29,7 @@ from node.client.exchange import Repeat as Repeat
 from node.client.exchange import Request as Request
 from node.client.http.health import NodeHealth, State
 from node.client.http.log import log_warning
-from node.client.http.policy import Patience, RequestError, Step, decide, is_busy, pause_s, wait_in_line_s
+from node.client.http.policy import Patience, RequestError, Step, decide, is_busy, pause_s, place_in_line
 from node.client.http.pool import ConnectionPool
 from node.client.request import PAUSE_S, NodeAddress, NodeResponse, NodeSilent, join_reasons
 from node.http_client.errors import NodeRefused, NodeUnreachable
@@ -100,10 +100,10 @@ class Transport:
         """
         deadline_s = time.monotonic() + timeout_s
         with ExitStack() as stack:
-            failed_rounds = 0
+            failed_rounds, line = 0, dict[str, float]()
             while True:
                 errors: list[tuple[str, RequestError]] = []
-                response = self._ask_each(addresses, request, timeout_s, in_order, stack, errors)
+                response = self._ask_each(addresses, request, timeout_s, in_order, stack, errors, line)
                 if response is not None:
                     break
                 wait_s = _wait_after_round_s([error for _, error in errors], request)
@@ -111,8 +111,7 @@ class Transport:
                     raise _combined(errors)
                 sleep(wait_s)
                 failed_rounds += 1
-                left_s = deadline_s - time.monotonic()
-                request = replace(request, wait_s=wait_in_line_s(failed_rounds, left_s))
+                line = place_in_line(dict(errors), failed_rounds, deadline_s - time.monotonic())
             yield response
 
     def _ask_each(
@@ -123,8 +122,12 @@ class Transport:
         in_order: bool,
         stack: ExitStack,
         errors: list[tuple[str, RequestError]],
+        line: dict[str, float],
     ) -> NodeResponse | None:
-        """Return the first good response, which `stack` closes. Add each node's failure to `errors`."""
+        """Return the first good response, which `stack` closes. Add each node's failure to `errors`.
+
+        `line` is from `place_in_line`.
+        """
         health = self.health
         tried = list[NodeAddress]()
         # A request leaves a full or isolated node once at most. That node stays out of `tried`, as a reserve.
@@ -134,8 +137,8 @@ class Transport:
             health.check_best(addresses)
         while address := health.best(addresses, tried, in_order=in_order):
             exchange = self._exchange(address, request, timeout_s, [address] if in_order else addresses)
-            if request.wait_s:  # One wait in each round keeps the call within its deadline.
-                request = replace(request, wait_s=0.0)
+            if address.label in line:
+                exchange.request = replace(request, wait_s=line[address.label])
             with ExitStack() as attempt:
                 try:
                     response = attempt.enter_context(exchange.open())

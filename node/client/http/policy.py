@@ -4,13 +4,16 @@
 only in their `Patience`, and in how long they wait.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from enum import Enum, IntEnum, auto
 
 from node.client.request import PAUSE_S, CertificateChanged
 from node.http_client.errors import CATCHING_UP, UNREADABLE, NodeRefused, NodeUnreachable
 
 RequestError = NodeRefused | NodeUnreachable
+
+# With several nodes, each round waits this much longer in line than the round before.
+_LINE_STEP_S = 4.0
 
 
 class Step(Enum):
@@ -69,12 +72,21 @@ def pause_s(errors: Iterable[RequestError], usual_s: float = PAUSE_S) -> float:
     return min(each or usual_s for each in asked)
 
 
-def wait_in_line_s(failed_rounds: int, left_s: float) -> float:
-    """Return the `wait_s` of the first request of a round, after all nodes have failed `failed_rounds` times.
+def place_in_line(errors: Mapping[str, RequestError], failed_rounds: int, left_s: float) -> dict[str, float]:
+    """Return at which node the next round waits in line, and for how long. `errors` are the last, by node.
 
     A crowded node gives each free slot to a request in its line, so a client that only retries gets none.
+    Another node may have room sooner. So with several, the crowded ones take turns, in short waits at first.
     """
-    return left_s if failed_rounds >= 2 else 0.0
+    crowded = sorted(node for node, error in errors.items() if is_busy(error) or _is_too_many(error))
+    if failed_rounds < 2 or not crowded:
+        return {}
+    wait_s = left_s if len(errors) == 1 else min(left_s, _LINE_STEP_S * (failed_rounds - 1))
+    return {crowded[failed_rounds % len(crowded)]: wait_s}
+
+
+def _is_too_many(error: RequestError) -> bool:
+    return isinstance(error, NodeRefused) and error.status == 429
 
 
 def is_busy(error: RequestError) -> bool:

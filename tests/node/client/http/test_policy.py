@@ -5,7 +5,7 @@ import io
 import pytest
 
 from node.client import Client, NodeRefused, NodeUnreachable, exchange
-from node.client.http.policy import Patience, Step, decide
+from node.client.http.policy import Patience, Step, decide, place_in_line
 from node.client.request import CertificateChanged
 from tests.api.nodes import lone_node
 from tests.node.client.mock_node import mock_node
@@ -91,3 +91,12 @@ def test_a_transfer_obeys_retry_after(monkeypatch):
     with mock_node(429, {"retry-after": "10"}) as proxy, pytest.raises(NodeRefused):
         Client(proxy.url).fetch("a", io.BytesIO())
     assert len(proxy.requests) <= 2  # The second is the last try, at the time limit.
+
+
+def test_a_call_waits_in_line_at_its_crowded_nodes_in_turn():
+    crowded, missing = NodeRefused(429, "too-many"), NodeRefused(404, "not-found")
+    both = {"a": crowded, "b": crowded}
+    assert [place_in_line(both, rounds, 10) for rounds in (1, 2, 3, 4)] == [{}, {"a": 4}, {"b": 8}, {"a": 10}]
+    assert place_in_line({"a": missing, "b": crowded}, 2, 10) == {"b": 4}
+    assert place_in_line({"a": crowded}, 2, 10) == {"a": 10}
+    assert place_in_line({"a": missing}, 2, 10) == {}
