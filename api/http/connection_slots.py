@@ -124,8 +124,9 @@ class PortSlots:
         self.kept = kept
         self.active = AddressCounter()
         self.subscribed = AddressCounter()
-        most = min(limits.connections_max // 4 - (limits.requests_max or limits.connections_max), PARKED_MAX)
-        self.parked = Pool("parked connections", most, share_of(most))
+        slots_max = limits.requests_max or limits.connections_max
+        self.parked_max = min(limits.connections_max // 4 - slots_max, PARKED_MAX)
+        self.parked = Pool("parked connections", self.parked_max, share_of(self.parked_max))
         self.waiting = WaitingRoom()
         self.waiting_count = 0
         self.new_count = 0
@@ -164,7 +165,7 @@ class PortSlots:
             return False
         return is_at(self.active.count(address), limits.connections_per_address_max)
 
-    def is_pool(self, address: str | None) -> bool:
+    def _is_pool(self, address: str | None) -> bool:
         return address is not None and self.active.count(address) > FEW_CONNECTIONS_MAX
 
     def full(self, address: str | None) -> str | None:
@@ -176,7 +177,7 @@ class PortSlots:
         if self._taken < self.limits.requests_max:
             return None
         # A pool waits in its own queue, so that a single post from elsewhere does not wait behind it.
-        return address if self.is_pool(address) else TOTAL
+        return address if self._is_pool(address) else TOTAL
 
     def admits(self, address: str | None) -> bool:
         """Return whether a NEW connection can have a slot now."""
@@ -196,27 +197,22 @@ class PortSlots:
         if self.has_its_share(address, is_at):
             return True
         may_stay = was_kept and address is not None
-        return is_at(self._taken, self._slots_max) and (not may_stay or self.is_pool(address))
+        return is_at(self._taken, self._slots_max) and (not may_stay or self._is_pool(address))
 
     def make_room(self, address: str | None, may_yield: Callable[["ConnectionSlot"], bool]) -> str | None:
         """Free a slot for `address` if it has none, and return what `full` then does.
 
-        Of the idle connections that `may_yield`, those of any address are parked until there is a slot. If
-        that is not enough, one is displaced. `may_yield` must not read the clock: a connection that turned
-        spare between the two steps would be displaced although it could be parked.
+        An address that has its share takes only from itself. That serves another address's pool, which would
+        get back fewer slots than it has given up.
         """
-        if self.full(address) is not None and not self.parked.refusal(TOTAL):
-            for slot, connection in list(self.kept.items()):
-                if may_yield(slot) and slot.can_park() and connection.is_unused():
-                    slot.park()
-                    if self.full(address) is None:
-                        break
         if address and self.has_its_share(address):
-            self._displace(lambda slot: slot.port is self and slot.is_of(Phase.ACTIVE, address), may_yield)
+            self._take(
+                address, lambda slot: slot.port is self and slot.is_of(Phase.ACTIVE, address), may_yield
+            )
         elif self.full(None) is not None:
-            self._displace(lambda slot: slot.phase is Phase.ACTIVE, may_yield)
+            self._take(address, lambda slot: slot.phase is Phase.ACTIVE, may_yield)
         elif self._taken >= self._slots_max:
-            self._displace(lambda slot: True, may_yield)
+            self._take(address, lambda slot: True, may_yield)
         return self.full(address)
 
     def make_room_to_subscribe(self, client: str, total_max: int, per_address_max: int) -> None:
@@ -224,22 +220,32 @@ class PortSlots:
 
         This serves everybody, beside a reader that leaves its connection open after each long poll.
         """
-        is_spare = _spare_at(trio.current_time())
         if self.subscribed.count(client) >= per_address_max:
-            self._displace(lambda slot: slot.is_of(Phase.SUBSCRIBED, client), is_spare)
+            self._take(client, lambda slot: slot.is_of(Phase.SUBSCRIBED, client), _is_spare)
         elif self.statistics.connections_subscribed >= total_max:
-            self._displace(lambda slot: slot.phase is Phase.SUBSCRIBED, is_spare)
+            self._take(client, lambda slot: slot.phase is Phase.SUBSCRIBED, _is_spare)
 
-    def _displace(
-        self, would_help: Callable[["ConnectionSlot"], bool], may_yield: Callable[["ConnectionSlot"], bool]
+    def _take(
+        self,
+        address: str | None,
+        would_help: Callable[["ConnectionSlot"], bool],
+        may_yield: Callable[["ConnectionSlot"], bool],
     ) -> None:
-        """Close the longest idle connection that counts against the limit, and may yield."""
-        for slot, connection in self.kept.items():
-            if would_help(slot) and may_yield(slot) and connection.is_unused():
+        """Park the longest idle connections until `address` has room, or displace one that cannot be parked.
+
+        `would_help` tells which connections count against the limit that is reached.
+        """
+        for slot, connection in self.kept.copy().items():
+            if not (would_help(slot) and may_yield(slot) and connection.is_unused()):
+                continue
+            if not slot.can_park():
                 if not slot.is_leaving:
                     self.statistics.connections_displaced += 1
                 connection.end_unused()
                 slot.close()
+                return
+            slot.park()
+            if self.full(address) is None:
                 return
 
     async def wait_for_slot(self, address: str | None, wait_s: float = math.inf) -> None:
@@ -249,8 +255,9 @@ class PortSlots:
         patient_until_s = trio.current_time() + PATIENCE_S
 
         def full() -> str | None:
-            now_s = trio.current_time()
-            return self.make_room(address, _will_repeat if now_s < patient_until_s else _spare_at(now_s))
+            return self.make_room(
+                address, _will_repeat if trio.current_time() < patient_until_s else _is_spare
+            )
 
         self.waiting_count += 1
         self._began_waiting.notify()
@@ -380,10 +387,9 @@ class ConnectionSlot:
                 await port.wait_for_slot(self._own)
             finally:
                 port.new_count -= 1
-            port.make_room(self._own, _spare_at(trio.current_time()))
+            port.make_room(self._own, _is_spare)
         else:
-            is_spare = _spare_at(trio.current_time())
-            port.make_room(self._own, lambda idle: is_spare(idle) or self._replaces(idle))
+            port.make_room(self._own, lambda idle: _is_spare(idle) or self._replaces(idle))
         return self._activate_if(port.admits(self._own))
 
     def _replaces(self, idle: "ConnectionSlot") -> bool:
@@ -453,11 +459,12 @@ class ConnectionSlot:
     def begin_transfer(self, *, has_body: bool = False) -> None:
         """Park the connection for a download or broadcast, which have limits of their own.
 
-        This serves the other requests from a NAT with many viewers. A lone player keeps its slot, because a
-        flood could otherwise take it between two segments.
+        This serves the other requests from a NAT with many viewers, so it begins when the address has used
+        half of its limit. Below that a player keeps its slot, which a flood could take between two segments.
         """
-        weight = BODY_WEIGHT if has_body else 1
-        if self.port.is_pool(self.address) and self.can_park(weight):
+        port, weight = self.port, BODY_WEIGHT if has_body else 1
+        is_many = port.active.count(self.address or self.peer) > port.limits.connections_per_address_max // 2
+        if is_many and self.can_park(weight):
             self.park(weight)
 
     def can_park(self, weight: int = 1) -> bool:
@@ -469,9 +476,13 @@ class ConnectionSlot:
         self._move(Phase.PARKED, self.address, weight)
 
     def announces_close(self) -> bool:
-        """Decide whether the answer that begins now is the last on this connection, to free its slot."""
+        """Decide whether the answer that begins now is the last on this connection, to free its place."""
         if self.phase is Phase.ACTIVE and not self.expects_request:
             self.is_leaving |= self.port.is_crowded(self._own, was_kept=self._has_answered)
+        elif self.phase is Phase.PARKED:  # Finished transfers must leave room to park further ones.
+            self.is_leaving |= bool(
+                self.port.parked.refusal(self.address or self.peer, self.port.parked_max // 8)
+            )
         self._has_answered = True
         return self.is_leaving
 
@@ -512,8 +523,8 @@ def _will_repeat(slot: ConnectionSlot) -> bool:
     return slot.repeats_requests and not slot.is_proxy
 
 
-def _spare_at(now_s: float) -> Callable[[ConnectionSlot], bool]:
-    return lambda slot: _will_repeat(slot) or slot.idle_since_s <= now_s - IN_USE_S
+def _is_spare(slot: ConnectionSlot) -> bool:
+    return _will_repeat(slot) or slot.idle_since_s <= trio.current_time() - IN_USE_S
 
 
 def _is_near(count: int, limit: int) -> bool:

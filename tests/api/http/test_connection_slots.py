@@ -68,6 +68,24 @@ async def test_fewer_transfers_are_parked_if_they_have_bodies(autojump_clock):
         assert (port.statistics.connections_without_slot, port.active.total) == (expected, 256)
 
 
+async def test_a_transfer_is_parked_only_once_its_address_has_used_half_of_its_limit():
+    port = port_with(HttpLimits(14_000, requests_max=512))
+    slots = await admitted(port, "192.0.2.1", 34)
+    for slot in slots:
+        slot.begin_transfer()
+    assert [slot.phase for slot in slots] == [Phase.PARKED] * 2 + [Phase.ACTIVE] * 32
+
+
+async def test_finished_transfers_leave_room_to_park_further_ones():
+    port = port_with(HttpLimits(14_000, requests_max=512))
+    for _ in range(1000):
+        [slot] = await admitted(port, "192.0.2.1", 1)
+        slot.begin_transfer()
+        if slot.announces_close():
+            slot.close()
+    assert port.parked.total == 768 - 128
+
+
 PROXY = "192.0.2.99"
 FEEDS_MAX, FEEDS_PER_ADDRESS_MAX = 12, 8
 

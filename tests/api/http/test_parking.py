@@ -15,8 +15,7 @@ from dayfly import Client
 from tests.api import rawhttp
 from tests.api.live import live
 from tests.api.nodes import lone_node
-from tests.api.rawhttp import GET, RawClient, eventually, running
-from tests.api.small_apps import PlainApp
+from tests.api.rawhttp import GET, RawClient, eventually
 from tests.files import MIB, begin_request, put, status_of
 from tests.processes import cluster, wait_until
 
@@ -61,7 +60,7 @@ def test_waiting_broadcasts_do_not_lock_their_address_out(node):
 
 async def test_a_viewer_gets_the_answer_to_a_request_that_follows_its_download(node):
     first_byte = GET.replace(b" / ", b" /v1/files/video ")[:-2] + b"Range: bytes=0-0\r\n\r\n"
-    viewers = [await RawClient.connect(node.port, "127.0.0.2") for _ in range(10)]
+    viewers = [await RawClient.connect(node.port, "127.0.0.2") for _ in range(36)]
     for viewer in viewers:
         await viewer.say(first_byte * 2 + POST)
         assert [(await viewer.answer()).status for _ in range(3)] == [206, 206, 201]
@@ -70,18 +69,18 @@ async def test_a_viewer_gets_the_answer_to_a_request_that_follows_its_download(n
         await viewer.stream.aclose()
 
 
-async def test_the_idle_connections_of_others_do_not_make_a_node_busy(monkeypatch):
-    monkeypatch.setattr("api.http.connection_slots.IN_USE_S", 0)
-    app = PlainApp()
-    async with running(app, HttpLimits(requests_max=32, connections_per_address_max=4)) as server:
-        idle = [await server.client(f"127.0.1.{number}") for number in range(1, 15)]
-        for client in idle:
-            await client.ask(GET)
-        for _ in range(16):
-            await (await server.client()).say(GET.replace(b" / ", b" /wait "))
-        await eventually(lambda: app.waiting == 16, within_s=9)
-        app.gate.set()
-        assert {(await client.ask(GET)).status for client in idle} == {200}
+def test_the_idle_connections_of_others_do_not_end_a_class_of_viewers():
+    with cluster() as c, ExitStack() as clients:
+        c.constants["node.settings.config.AUTO_REQUESTS_MAX"] = 160
+        node = c.add(multicast=False).wait_ready()
+        put(node, "video", bytes(8 * MIB))
+        for number in range(1, 31):
+            assert (
+                status_of(clients.enter_context(begin_request(node, "GET /healthz", f"127.0.1.{number}")))
+                == 200
+            )
+        for _ in range(70):
+            assert status_of(clients.enter_context(begin_request(node, "GET /v1/files/video"))) == 200
 
 
 @pytest.mark.also_https

@@ -62,6 +62,23 @@ async def test_a_player_fetches_its_segments_beside_a_flood():
             await client.stream.aclose()
 
 
+async def test_a_pool_keeps_its_idle_slots_beside_another_pool_that_has_its_share(monkeypatch):
+    monkeypatch.setattr("api.http.connection_slots.IN_USE_S", 0)
+    monkeypatch.setattr("api.http.connection_slots.PATIENCE_S", 0)
+    app, wait = PlainApp(), GET.replace(b" / ", b" /wait ")
+    async with running(app, SMALL) as server:
+        paused = [await server.client("127.0.0.2") for _ in range(14)]
+        for client in paused:
+            await client.ask(GET)
+        for _ in range(16):
+            await (await server.client()).say(wait)
+        await (await server.client("127.0.0.3")).ask(GET)  # By now the node has accepted them all.
+        for client in paused:
+            await client.say(wait)
+        await eventually(lambda: app.waiting == 14 + 8)
+        app.gate.set()
+
+
 async def test_a_publisher_is_told_before_it_loses_its_slot_to_its_own_address():
     async with running(PlainApp(), SMALL) as server:
         publisher = await server.client()
