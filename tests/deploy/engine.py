@@ -55,4 +55,6 @@ def docker_hosts(built, folder, *names, plain=()):
                 server.type("ln -s /opt/venv/bin/dayfly /usr/local/bin")
             else:
                 typed(f"{server.shell} 'systemctl start docker; docker load' < {built}/images.tar")
+        if names[0] not in plain:  # It has the bridge between the others, and Docker stops its forwarding.
+            made[0].type("iptables --insert DOCKER-USER -i lan -o lan -j ACCEPT")
         yield made

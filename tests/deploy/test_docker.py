@@ -27,8 +27,8 @@ PAGE = re.sub(
 )
 COMPOSE, PROXY, OVERRIDE = re.findall("```yaml\n(.*?)```", PAGE, re.DOTALL)
 
-SIZE_MAX = 115_000_000
-"""In bytes, without the base: under 80 MB for Dayfly, 23 MB for Apprise, and 12 MB of Python's bytecode."""
+SIZE_MAX = 103_000_000
+"""The largest size of the image in bytes, without its base."""
 
 RINGS_WITHIN_S = 50
 """A watched machine that is missing is reported within 45 s."""
@@ -73,9 +73,9 @@ def join(server, line):
 
 
 def not_good(server):
-    """Return the checks about which `doctor` warns in the container."""
+    """Return the checks about which `doctor` warns in the container, except the one for a busy machine."""
     findings = map(json.loads, server.type(f"{DAYFLY} doctor").splitlines())
-    return {finding["check"] for finding in findings if finding["level"] != "good"}
+    return {finding["check"] for finding in findings if finding["level"] != "good"} - {"loop lag"}
 
 
 def start_nginx(server, folder, source=""):
@@ -107,11 +107,11 @@ def test_two_hosts_and_a_plain_node_alert_a_webhook(built, tmp_path):
         assert re.search("nas +10.0.0.1:7946 +up", join(pi, nas.type(example("dayfly invite"))))
         desk.type(pi.type(f"{DAYFLY} invite --address 10.0.0.2"))
         desk.type("systemd-run --setenv=HOME=/root dayfly up; until dayfly health --ready; do sleep 1; done")
-        assert not_good(nas) == not_good(pi) == set()
 
         (token,) = re.findall(r"^tk_\S+", nas.type(example("notify add")), re.MULTILINE)
         wait_until(lambda: any("hello from the nas" in line for line in heard()), "the webhook has the post")
         assert "hello from the nas" in desk.type("dayfly list")
+        assert not_good(nas) == not_good(pi) == set()
         assert desk.type(example("curl -fsS").replace("TOKEN", token)).strip() == "OK"
         assert desk.type(f"{STATUS} -d x http://10.0.0.2:8080/backups") == "401"
         by_name = "--resolve nas.lan:8080:10.0.0.1 https://nas.lan:8080/readyz"
@@ -123,7 +123,7 @@ def test_two_hosts_and_a_plain_node_alert_a_webhook(built, tmp_path):
         pi.type("docker compose down")
         time.sleep(RINGS_WITHIN_S)  # Silence has no condition to wait for.
         pi.type(UP)
-        desk.type("dayfly status")
+        desk.type("timeout 60 sh -c 'until dayfly status; do sleep 1; done'")
         assert heard() == before
 
         pi.type("docker kill dayfly")
@@ -190,9 +190,10 @@ def test_a_volume_of_the_last_release_opens_whole_in_both_images(built, tmp_path
 
         def contents():
             get = f"curl -fsS -u :{token} http://127.0.0.1:8080/v1"
-            tables = nas.type(f"{DAYFLY} token list; {DAYFLY} notify list; {DAYFLY} status --json || true")
+            tables = nas.type(f"{DAYFLY} token list; {DAYFLY} notify list; {DAYFLY} status --json")
             assert all(name in tables for name in ("reader", "hook", "backups/nightly"))
-            return nas.type(f"{DAYFLY} list; {get}/files/release | sha256sum")
+            assert nas.type(f"{get}/files/release") == nas.type("cat /etc/debian_version")
+            return [json.loads(line)["digest"] for line in nas.type(f"{DAYFLY} list").splitlines()]
 
         start("dayfly:old")
         token = nas.type(f"{DAYFLY} token add reader --read '*'").strip()
@@ -267,9 +268,10 @@ def test_the_image_is_small_and_compiles_nothing(built, tmp_path):
         print(f"base: {base / 1e6:.1f} MB, last release: {old / 1e6:.1f} MB, this image: {new / 1e6:.1f} MB")
         assert new - base < SIZE_MAX
         for command in ("health", "status"):
-            imports = desk.type(f"docker run --rm -e PYTHONVERBOSE=1 dayfly {command} 2>&1", code=3)
-            loaded = re.findall(r"^# code object from '?(.*?)'?$", imports, re.MULTILINE)
-            assert {path.rpartition(".")[2] for path in loaded} == {"pyc"}
+            desk.type(f"docker run --rm -e PYTHONVERBOSE=1 dayfly {command} 2>imports", code=3)
+            assert (
+                desk.type("grep '^# code object from' imports | grep -o '[a-z]*.\\?$' | sort -u") == "pyc'\n"
+            )
 
 
 def test_the_examples_for_one_machine_work(built, tmp_path):

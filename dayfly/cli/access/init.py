@@ -126,6 +126,7 @@ def _watched(setup: "Setup") -> list[str]:
 def _still_running(setup: "Setup") -> list[str]:
     """Warn of the nodes that were started before the set-up, and so do not use it."""
     from dayfly.running.local import running_nodes
+    from node.settings.setup import is_system_service
 
     lines = list[str]()
     for node in running_nodes():
@@ -134,7 +135,8 @@ def _still_running(setup: "Setup") -> list[str]:
             lines += [" " * 13 + "It is still open: whoever reaches it can read and post."]
         elif not node.private:
             lines += [" " * 13 + "It runs without --private, so it may still be open."]
-    if lines or setup.earlier is not None:  # The node of another user, such as a service, is not listed.
+    # The node of another user, such as a service, is not listed.
+    if lines or (setup.earlier is not None and not is_system_service(setup.earlier)):
         lines += ["A node that runs keeps its earlier settings until you restart it."]
     return lines
 
