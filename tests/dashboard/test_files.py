@@ -239,3 +239,23 @@ def test_slices_grow_although_the_syncs_of_each_take_over_half_a_second(open_tab
         says(tab, "on 1/1 node")
         tab.close()
     assert methods.count("PATCH") <= 10  # Five are usual. The smallest slices would need 16.
+
+
+def test_slices_grow_again_after_the_disk_has_become_slow(open_tab):
+    """By the page's clock, the first slice takes 20 ms, and each later one 620 ms, whatever its size."""
+    script = """() => {
+        const real = fetch;
+        window.slices = 0;
+        performance.now = () => slices && 620 * slices - 600;
+        window.fetch = (path, options) => {
+            if (options?.method === "PATCH") slices++;
+            return real(path, options);
+        };
+    }"""
+    with single() as node:
+        tab = open_tab(node)
+        tab.page.evaluate(script)
+        drop(tab, "a.bin", 4 * MIB - 1)
+        says(tab, "on 1/1 node")
+        assert tab.page.evaluate("slices") == 6  # in KiB: 256, 512, 256, 512, 1024 and the rest
+        tab.close()

@@ -122,8 +122,9 @@ async function sendSlices(file, path, state, signal, onProgress) {
     onProgress(Number(state.get("upload-offset")));
     // Each request pays for a round trip and the node's syncs, which a smaller slice does not shorten.
     // The quickest request shows that cost. It counts twice, because the syncs of a slow disk vary.
+    // The smallest slice measures it anew, because a disk can become slow during the upload.
     const took = performance.now() - began;
-    quickest = Math.min(quickest, took);
+    quickest = size === SLICE_BYTES.least ? took : Math.min(quickest, took);
     size =
       took < Math.min(SLICE_MS + 2 * quickest, SLICE_MS_MAX)
         ? Math.min(size * 2, SLICE_BYTES.most)
