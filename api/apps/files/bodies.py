@@ -95,8 +95,8 @@ class FormPart(NamedTuple):
 
 def boundary_of(content_type: str) -> str:
     """Return a form's boundary. Werkzeug would end it at the first `=` or `/`, unless it is quoted."""
-    bare = _BARE_BOUNDARY.search(content_type)
-    return bare[1] if bare else parse_options_header(content_type)[1].get("boundary", "")
+    quoted = _BARE_BOUNDARY.sub(r'; boundary="\1"', content_type)
+    return parse_options_header(quoted)[1].get("boundary", "")
 
 
 # Werkzeug has such a parser. It adds a byte to a file if a piece of the body ends inside the last boundary,

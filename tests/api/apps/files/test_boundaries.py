@@ -15,6 +15,9 @@ TEXT = b"Report\r\n------------\r\nall well"
         ('boundary="a b;="', "a b;="),
         ("boundary=a, multipart/form-data", "a"),
         ("xboundary=a", ""),
+        # `curl -F` appends its own boundary to a Content-Type that was copied from a browser.
+        ("boundary=copied; boundary=--=own", "--=own"),
+        ('boundary=copied; boundary="own"', "own"),
     ],
 )
 def test_a_boundary_ends_with_its_parameter(parameters, boundary):
