@@ -30,6 +30,9 @@ WINDOW_BYTES = 4 * 1024 * 1024
 # Each read of the spool passes through three threads, so it takes several blocks. A target holds that much.
 READ_AHEAD_BYTES = 4 * BLOCK_BYTES
 
+# What was read ahead is used only for this long, because only `read` notices a retraction and notes progress.
+READ_AHEAD_S = 1.0
+
 # How long a web server may hold up the others. They get nothing meanwhile, and a node gives up after 30 s.
 STALL_S = 20.0
 
@@ -77,6 +80,7 @@ class UploadTee:
         self._has_bucket = False
         self._written_s = trio.current_time()
         self._changed = Wakeup()
+        self._clock = trio.lowlevel.current_clock()  # A target's thread cannot call `trio.current_time`.
 
     @property
     def needs_spool(self) -> bool:
@@ -100,8 +104,6 @@ class UploadTee:
         """Pass on bytes that are not in the spool. Waits for the slowest target, or drops it."""
         if self._behind is None:
             self._behind = self._slowest()
-            for reader in self.readers:  # Until now, a target could move within what it had read ahead.
-                reader.moved_s = trio.current_time()
         step = _TRICKLE_BYTES if self.needs_spool or self._has_bucket else BLOCK_BYTES
         for start in range(0, len(data), step):
             block = data[start : start + step]
@@ -127,12 +129,9 @@ class UploadTee:
             await self._changed.wait()
 
     def read_in_thread(self, reader: Reader, offset: int) -> bytes:
-        """Like `read`, for the target's thread. It returns one block, because each write has a timeout.
-
-        Once the upload waits for the targets, each block comes from `read`, which tracks their progress.
-        """
+        """Like `read`, for the target's thread. It returns one block, because each write has a timeout."""
         start, data = reader.ahead
-        if self._behind is None and not self.is_broken and start <= offset < start + len(data):
+        if self._may_read_ahead(reader) and not self.is_broken and start <= offset < start + len(data):
             trio.from_thread.check_cancelled()
         else:
             start, data = reader.ahead = offset, trio.from_thread.run(self.read, reader, offset)
@@ -143,6 +142,7 @@ class UploadTee:
         if offset > self.size:
             raise Failure("the target claims more bytes than it was sent", final=True, status=502)
         reader.offset = offset
+        length_max = READ_AHEAD_BYTES if self._may_read_ahead(reader) else BLOCK_BYTES
         self._changed.notify()
         while offset == self.size and not (self.is_whole or self.is_broken):
             await self._changed.wait()
@@ -153,12 +153,16 @@ class UploadTee:
             return b""
         async with self.moving:
             if offset < self.spooled and self.path:
-                length = min(READ_AHEAD_BYTES if self._behind is None else BLOCK_BYTES, self.spooled - offset)
+                length = min(length_max, self.spooled - offset)
                 return await trio.to_thread.run_sync(_read_at, self.path(), offset, length)
         for start, block in self._window:
             if start <= offset < start + len(block):
                 return block[offset - start :]
         raise NotStreamable("the target needs bytes again that the node has not kept")
+
+    def _may_read_ahead(self, reader: Reader) -> bool:
+        """Return False for a slow target, and once the upload waits for the progress of the targets."""
+        return self._behind is None and self._clock.current_time() < reader.moved_s + READ_AHEAD_S
 
     def _slowest(self) -> int:
         return min((reader.offset for reader in self.readers), default=self.size)

@@ -14,6 +14,7 @@ from node.apps.files.targets.upload_tee import (
     WINDOW_BYTES,
     UploadTee,
 )
+from node.delivery.failure import Failure
 from node.settings.targets import BUCKET_PART_S
 from tests.files import MIB, noise
 
@@ -127,7 +128,7 @@ def spooled(tmp_path, data):
     return tee, reads
 
 
-async def test_a_target_gets_single_blocks_from_few_reads_of_the_spool(tmp_path):
+async def test_a_target_gets_single_blocks_from_few_reads_of_the_spool(tmp_path, mock_clock):
     data = noise(2 * READ_AHEAD_BYTES + 5)
     tee, reads = spooled(tmp_path, data)
     reader = tee.join()
@@ -156,3 +157,32 @@ async def test_a_slow_target_that_has_read_ahead_is_not_dropped_when_the_spool_o
             await wait_all_tasks_blocked()
             assert slow.dropped is None
         nursery.cancel_scope.cancel()
+
+
+async def test_a_slow_target_gets_no_further_block_of_a_retracted_file(tmp_path, mock_clock):
+    def retracted():
+        raise Failure("retracted", final=True, status=410)
+
+    tee, _ = spooled(tmp_path, noise(READ_AHEAD_BYTES))
+    reader = tee.join()
+    await trio.to_thread.run_sync(tee.read_in_thread, reader, 0)
+    tee.path = retracted
+    mock_clock.jump(2)
+    with pytest.raises(Failure, match="retracted"):
+        await trio.to_thread.run_sync(tee.read_in_thread, reader, BLOCK_BYTES)
+
+
+async def test_nothing_is_read_ahead_for_a_slow_target(tmp_path, mock_clock):
+    tee, _ = spooled(tmp_path, noise(READ_AHEAD_BYTES))
+    reader = tee.join()
+    mock_clock.jump(2)
+    assert len(await tee.read(reader, 0)) == BLOCK_BYTES
+
+
+async def test_a_target_that_has_long_hung_holds_nobody_up_when_the_spool_overflows(tmp_path, autojump_clock):
+    tee, _ = spooled(tmp_path, noise(READ_AHEAD_BYTES))
+    hung, fast = tee.join(), tee.join()
+    fast.offset = tee.spooled
+    await trio.sleep(STALL_S)
+    await tee.write(bytes(2 * BLOCK_BYTES))
+    assert (hung.dropped.status, trio.current_time()) == (504, STALL_S)
