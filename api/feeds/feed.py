@@ -240,13 +240,16 @@ class ChunkCache:
             return None
         content, records = found
         chunk = self._by_content.get(content)
+        # Far behind, `_find` may read the disk, which other feeds with this interest should not repeat.
+        is_worth_keeping = self.newest_seq - position.seq > NEWS_MAX
         if chunk is None or not self._is_valid(chunk):
             if len(self._by_content) >= CONTENTS_MAX:
                 self._by_content.clear()
             chunk = self._by_content[content] = self._make(content, records)
-            # The cache does not count its keys, and ntfy clients can make them long.
-            if len(str(interest)) + len(str(encoding)) <= KEY_CHARS_MAX:
-                self._kept[key] = chunk
+            is_worth_keeping = True
+        # The cache does not count its keys, and ntfy clients can make them long.
+        if is_worth_keeping and len(str(interest)) + len(str(encoding)) <= KEY_CHARS_MAX:
+            self._kept[key] = chunk
         self._last = key, chunk
         return chunk
 

@@ -98,6 +98,17 @@ async def test_a_shared_clear_is_not_sent_after_a_later_message_of_its_series():
     assert [line["event"] for line in rest(slow)] == ["message"]
 
 
+async def test_readers_far_behind_share_their_read_although_another_interest_made_the_chunk(monkeypatch):
+    node = make_node()
+    feeds = Feeds(node)
+    node.submit_many([PostedRecord("x", f"a/{number}") for number in range(feed_module.CHUNK_RECORDS + 50)])
+    *firsts, last = [attached(feeds, prefix, NdjsonEncoding(), "all") for prefix in ("", "a/", "a/")]
+    wanted = [rest(feed) for feed in firsts][-1]
+    with monkeypatch.context() as patch:
+        patch.setattr(node, "arrivals", lambda *_, **__: pytest.fail("the store was read again"))
+        assert lines([last.next_chunk(), last.next_chunk()]) == wanted
+
+
 class Subscriber:
     """A random feed, and a plain filter that says what it should get."""
 
