@@ -32,6 +32,8 @@ def extras_advice(extras: str) -> str:
         return "build the image with: --build-arg LOCK=requirements-s3.lock"
     if in_image():
         return f"the image cannot have it, so install Dayfly on the host, in a clone, with: {pipx}"
-    if in_debian_package():  # The system service cannot read home folders.
+    if in_debian_package():
+        # The system service cannot read home folders. It will run the new copy, which must keep Apprise.
+        pipx = f"pipx install --force '.[notify,{extras}]'"
         return f"install it in a clone with: sudo PIPX_HOME=/opt/pipx PIPX_BIN_DIR=/usr/local/bin {pipx}"
     return f"install it in a clone with: {pipx} (or pip install '.[{extras}]')"

@@ -104,15 +104,16 @@ def check_setup(*, force: bool = False) -> Path:
 
 def _ways_on(earlier: Path) -> str:
     """Return what a user can do about the settings that are in the way of a set-up."""
+    replace = "To replace the set-up, and leave its cluster: add --force"
     if in_image():
-        return f"To start its node, start its container.\n{_NEW_VOLUME}"
+        return f"To start its node, start its container.\n{_NEW_VOLUME if keeps_records() else replace}"
     if is_system_service(earlier):
         return (
             "That is the system service's file; to close its node, set private = true there.\n"
             "To start that node: sudo systemctl enable --now dayfly\n"
             "To set up a node of this user instead: add --force"
         )
-    return "To start its node: dayfly up\nTo replace the set-up, and leave its cluster: add --force"
+    return f"To start its node: dayfly up\n{replace}"
 
 
 def is_system_service(file: Path) -> bool:

@@ -91,6 +91,13 @@ def test_force_takes_no_records_into_another_cluster(volume):
         assert "use a new volume" in output
 
 
+def test_a_mounted_settings_file_is_overruled_by_force_and_not_by_a_new_volume(volume, tmp_path, monkeypatch):
+    (tmp_path / "dayfly.toml").touch()
+    monkeypatch.setattr(sources, "SHARED_FOLDER", tmp_path)
+    assert "add --force" in run("init")[1]
+    assert run("init", "--force")[0] == 0
+
+
 def test_join_writes_only_into_the_volume(tmp_path, request, monkeypatch):
     with closed_cluster(tmp_path, "nas") as (nas,):
         line = nas.type("dayfly invite").split()
@@ -124,6 +131,7 @@ def test_beside_the_package_a_set_up_needs_force_and_leaves_the_system_service(h
     assert "--force" in output
     assert "The system service does not use this set-up" in run("init", "--force")[1]
     assert "PIPX_HOME=/opt/pipx" in extras_advice("s3")
+    assert "'.[notify,s3]'" in extras_advice("s3")
 
 
 def test_the_interpreter_of_the_package_finds_dayfly_by_itself(tmp_path):
