@@ -199,7 +199,7 @@ class ChunkCache:
         self.notices = Notices()
         self.backlog = Backlog(node)
         self.newest_seq = node.store_statistics().seq
-        self.is_shared = True  # False if there is only one client, so that a cache would only cost time
+        self.is_shared = True  # False while only one client is served, so a cache would only cost time
         self.blank_start = blank_start
         self._sources = deque[tuple[int, str]](maxlen=SOURCES_MAX)
         # Readers of one chunk follow each other, and one comparison is cheaper than a lookup in `_kept`.

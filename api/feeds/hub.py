@@ -314,8 +314,10 @@ class Feeds:
         events, self._undelivered = max(self._undelivered, 1), 0
         if events * len(due) <= DIRECT_EVENTS_MAX and all(len(reader.attached) <= 1 for reader in due):
             now_s = trio.current_time()
+            self._chunks.is_shared = len(due) > 1
             for reader in due:
                 reader.deliver(now_s)
+            self._chunks.is_shared = len(self._readers) > 1
         else:
             self.fanout.enqueue(due)
         pause_s = len(due) * PAUSE_PER_FEED_S
