@@ -206,9 +206,8 @@ class PortSlots:
         get back fewer slots than it has given up.
         """
         if address and self.has_its_share(address):
-            self._take(
-                address, lambda slot: slot.port is self and slot.is_of(Phase.ACTIVE, address), may_yield
-            )
+            own = Phase.ACTIVE, counted_address(address)
+            self._take(address, lambda slot: slot.counted == own and slot.port is self, may_yield)
         elif self.full(None) is not None:
             self._take(address, lambda slot: slot.phase is Phase.ACTIVE, may_yield)
         elif self._taken >= self._slots_max:
@@ -221,7 +220,8 @@ class PortSlots:
         This serves everybody, beside a reader that leaves its connection open after each long poll.
         """
         if self.subscribed.count(client) >= per_address_max:
-            self._take(client, lambda slot: slot.is_of(Phase.SUBSCRIBED, client), _is_spare)
+            own = Phase.SUBSCRIBED, counted_address(client)
+            self._take(client, lambda slot: slot.counted == own, _is_spare)
         elif self.statistics.connections_subscribed >= total_max:
             self._take(client, lambda slot: slot.phase is Phase.SUBSCRIBED, _is_spare)
 
@@ -307,6 +307,7 @@ class ConnectionSlot:
         address: the client that the connection counts against in its phase. A proxy reuses a connection for
             many clients. So while that is ACTIVE, it counts against the client of the current request, and
             against None between requests.
+        counted: the phase and the `counted_address` of `address`. A crowd's newcomers compare it very often.
         expects_request: the current request only prepares the next, so the connection is not idle after it.
         repeats_requests: the client repeats a request if its connection closes, as the Python client does.
         wait_max_s: how long the client wants its current request to wait in line. With `Prefer: health` it
@@ -320,6 +321,7 @@ class ConnectionSlot:
         "_own",
         "_weight",
         "address",
+        "counted",
         "expects_request",
         "idle_since_s",
         "is_leaving",
@@ -335,6 +337,7 @@ class ConnectionSlot:
         self.peer = peer
         self.phase = Phase.NEW
         self.address = self._own = None if is_proxy else peer
+        self.counted: tuple[Phase, str | None] = Phase.NEW, None
         self._weight = 1
         self.expects_request = False
         self.repeats_requests = False
@@ -347,17 +350,13 @@ class ConnectionSlot:
     def is_proxy(self) -> bool:
         return self._own is None
 
-    def is_of(self, phase: Phase, address: str) -> bool:
-        """Return whether the connection is in `phase`, and counts against `address`."""
-        own = self.address
-        return self.phase is phase and own is not None and counted_address(own) == counted_address(address)
-
     def _move(self, phase: Phase, address: str | None, weight: int = 1) -> None:
         """Count the connection in another phase or against another address, and wake who can now go on."""
         frees_room = self.phase is Phase.ACTIVE or phase is Phase.CLOSED
         before = self.address
         self._count(-1)
         self.phase, self.address, self._weight = phase, address, weight
+        self.counted = phase, address and counted_address(address)
         self._count(1)
         if frees_room:
             self.port.waiting.released(before or TOTAL)
@@ -398,9 +397,8 @@ class ConnectionSlot:
         This serves a program that never closes its connections, whose request a refusal would surely fail.
         But if the address is above its share, one close would not admit the new connection.
         """
-        if self._own is None:
-            return idle.phase is Phase.ACTIVE and idle.is_proxy
-        return idle.is_of(Phase.ACTIVE, self._own) and not self.port.has_its_share(self._own, operator.gt)
+        is_own = idle.counted == (Phase.ACTIVE, self._own and counted_address(self._own))
+        return is_own and not self.port.has_its_share(self._own, operator.gt)
 
     async def resume(self) -> bool:
         """Take a slot for the next request of a SUBSCRIBED or PARKED connection. Return False if none frees.
