@@ -2,12 +2,13 @@
 
 import math
 import os
+import re
 
 import click
 import pytest
 
 from scripts.bench import bench as all_benches
-from tests.scripts.benchmarks import bench, medians
+from tests.scripts.benchmarks import ROOT, bench, medians
 
 TINY_FORMS = (
     "bridge --records=1000",
@@ -79,6 +80,13 @@ def bench_names():
 def test_every_bench_has_a_tiny_form():
     left_out = [name for name in bench_names() if not any(f"{f} ".startswith(f"{name} ") for f in TINY_FORMS)]
     assert left_out == []
+
+
+def test_every_bench_is_named_beside_a_published_figure():
+    pages = ("docs/reference/performance.md", "scripts/benches/README.md")
+    text = "".join((ROOT / page).read_text() for page in pages)
+    names = all_benches.list_commands(click.Context(all_benches))
+    assert [name for name in names if not re.search(rf"(`|bench\.py ){name}[` ]", text)] == []
 
 
 @pytest.mark.release
