@@ -95,7 +95,7 @@ class FileTransfer:
         self.timeout_s = timeout_s
         self._on_progress = on_progress
         self._reported_s = 0.0
-        self._line = dict[str, float]()  # from `place_in_line`
+        self._wait_s = 0.0  # the `Request.wait_s` of the current attempt, also after a redirect
         self._furthest = Counter[str]()  # by node; bytes that are sent again are no progress
 
     def report(self, progress: FileProgress) -> None:
@@ -117,10 +117,11 @@ class FileTransfer:
     ) -> Generator[NodeResponse]:
         """Ask the current node, which may have to read and hash `checked_bytes` before it answers."""
         work_s = self._concurrent * checked_bytes / CHECK_BYTES_PER_S
-        wait_s = self._line.pop(self.address.label, 0.0)
         # An upload stays with a silent node: it would begin anew on the next, and could end on both.
         repeat = Repeat.ANY_TIME if method in ("GET", "HEAD") else Repeat.AFTER_FAILURE
-        request = Request(method, path, body, headers, repeat, is_long=True, wait_s=wait_s, work_s=work_s)
+        request = Request(
+            method, path, body, headers, repeat, is_long=True, wait_s=self._wait_s, work_s=work_s
+        )
         # After a redirect, the client's own nodes are no alternative.
         is_own = bool(self.address.ip) or self.address in self._addresses
         addresses = self._addresses if is_own else [self.address]
@@ -158,13 +159,14 @@ class FileTransfer:
         there never was any, raise at once, unless a node responded 429, is catching up, or has gone away
         during work that is under way.
         """
-        deadline_s, failed_rounds = 0.0, 0
+        deadline_s, failed_rounds, line = 0.0, 0, dict[str, float]()
         self._transport.health.check_best(self._addresses)
         while True:
             failures: dict[str, RequestError] = {}
             for address in self.each_node():
                 while True:
                     self.address, before = address, self._furthest.total()
+                    self._wait_s = line.pop(address.label, 0.0)
                     try:
                         return attempt()
                     except (NodeRefused, NodeUnreachable) as error:
@@ -177,6 +179,8 @@ class FileTransfer:
                         if hangs or not moved:
                             failures[address.label] = error
                             break
+                    finally:
+                        self._wait_s = 0.0
             errors = list(failures.values())
             refusals = [error for error in errors if isinstance(error, NodeRefused)]
             refusals.sort(key=lambda refusal: refusal.code == CATCHING_UP)  # a ready node knows better
@@ -194,7 +198,7 @@ class FileTransfer:
                 self.outages.on_wait(failure)
             sleep(min(pause_s(passing), left_s))
             failed_rounds += 1
-            self._line = place_in_line(failures, failed_rounds, deadline_s - time.monotonic())
+            line = place_in_line(failures, failed_rounds, deadline_s - time.monotonic())
 
     def _is_gone(self) -> bool:
         """Return whether the current node has stopped during work that is under way.

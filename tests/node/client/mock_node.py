@@ -22,6 +22,7 @@ class _Handler(BaseHTTPRequestHandler):
             self.send_response(200)
         else:
             mock.requests.append((self.path, self.client_address[1]))
+            mock.prefer = self.headers.get("prefer", "")
             mock.may_answer.wait()
             answer = mock.answer(body)
             self.send_response(mock.status)
@@ -53,6 +54,7 @@ class MockNode(ThreadingHTTPServer):
         self.headers = headers
         self.answer = lambda body: b"{}"
         self.requests = []
+        self.prefer = ""  # of the latest request
         self.probes = 0
         self.probe_s = 0
         self.may_answer = threading.Event()

@@ -1,12 +1,16 @@
 """The one rule for a failed request, and that requests, transfers and bridges follow it."""
 
 import io
+from hashlib import sha256
+from types import SimpleNamespace
 
 import pytest
 
 from node.client import Client, NodeRefused, NodeUnreachable, exchange
+from node.client.files.download import write_file
 from node.client.http.policy import Patience, Step, decide, place_in_line
 from node.client.request import CertificateChanged
+from node.client.transfer import FileTransfer
 from tests.api.nodes import lone_node
 from tests.node.client.mock_node import mock_node
 
@@ -100,3 +104,17 @@ def test_a_call_waits_in_line_at_its_crowded_nodes_in_turn():
     assert place_in_line({"a": missing, "b": crowded}, 2, 10) == {"b": 4}
     assert place_in_line({"a": crowded}, 2, 10) == {"a": 10}
     assert place_in_line({"a": missing}, 2, 10) == {}
+
+
+def test_a_download_waits_in_line_at_the_node_to_which_it_is_redirected():
+    with mock_node(429) as crowded, mock_node(307, {"location": f"{crowded.url}/v1/files/a"}) as first:
+
+        def serve_if_in_line(_):
+            crowded.status = 200 if "wait=" in crowded.prefer else 429
+            return b"x"
+
+        crowded.answer = serve_if_in_line
+        file = SimpleNamespace(id="a", size=1, sha256=sha256(b"x").hexdigest())
+        stream = io.BytesIO()
+        write_file(FileTransfer(Client(first.url).addresses, 75, None), file, stream)
+        assert (stream.getvalue(), len(crowded.requests)) == (b"x", 3)
