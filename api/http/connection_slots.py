@@ -7,6 +7,7 @@ connection is in one `Phase`, and any phase can end in CLOSED:
     NEW         ACTIVE      a slot is free. Otherwise it is closed after `head_timeout_s`.
     ACTIVE      SUBSCRIBED  its request opens a feed
     ACTIVE      PARKED      it is idle and a newcomer needs the slot, or it begins a download or broadcast
+                            while its address holds many slots
     SUBSCRIBED  ACTIVE      its next request arrives, and gets a slot as a NEW connection does
     PARKED      ACTIVE      the same
     ACTIVE      QUEUED      a trusted proxy has sent the head of a request, which names the client
@@ -14,7 +15,8 @@ connection is in one `Phase`, and any phase can end in CLOSED:
 
 Near a limit, slots come free in three ways, the gentlest for a newcomer first:
 
-1. An answer carries `Connection: close`. The client knows of that close, so it loses nothing.
+1. An answer carries `Connection: close`. The client knows of that close, so it loses nothing. Parked
+   transfers get it too, near their own limit.
 2. An idle connection is parked. It stays open, so its client loses nothing either.
 3. If it cannot be parked, an idle connection is *displaced*: it is closed without notice. A request that
    crosses this close fails, and most clients do not repeat a post.

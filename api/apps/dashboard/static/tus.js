@@ -4,7 +4,7 @@ import { UNREADABLE } from "./picked.js";
 import { PAGE, logIn, may, send, session } from "./session.js";
 
 const TUS = { "tus-resumable": "1.0.0" };
-/** `fetch` reports no upload progress. So the file goes in slices, and each should take about this long. */
+/** `fetch` reports no upload progress, so the file goes in slices. Each may take this beyond a fixed cost. */
 const SLICE_MS = 500;
 const SLICE_BYTES = { least: 256 * 1024, most: 32 * 1024 * 1024 };
 const RETRY_MS = 1000;
