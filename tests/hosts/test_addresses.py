@@ -68,6 +68,17 @@ def test_nodes_link_through_a_firewall_that_allows_the_documented_ports():
         assert doctor(two)["multicast"]["level"] == "good"
 
 
+def test_multicast_is_tested_where_the_node_uses_it():
+    """Doctor needs no `--lan` to test all network interfaces of a node that was started with it."""
+    with network(1) as net, host_cluster() as cluster:
+        (host,) = net.hosts
+        node = lan_node(cluster, host, "desk")
+        cluster.wait_listening()
+        wait_until(lambda: host.address in node.get("/v1/node")["announced_on"], "the node sends a beacon")
+        found = doctor(host)["multicast"]["found"]
+        assert [on for on in node.get("/v1/node")["announced_on"] if on not in found] == []
+
+
 def test_hosts_with_ipv6_only():
     with network(2) as net, host_cluster() as cluster:
         one, two = net.hosts

@@ -87,21 +87,6 @@ def test_two_nodes_that_are_well_are_found_well() -> None:
 
 
 @pytest.mark.heavy
-def test_multicast_is_tested_where_the_node_uses_it() -> None:
-    """Doctor needs no `--lan` to test all network interfaces of a node that was started with it."""
-    with cluster("--lan") as c:
-        node = c.add().wait_ready()
-        found = dayfly("doctor", "--node", node.url, "--multicast", c.group).lines
-        (multicast,) = [line["found"] for line in found if line["check"] == "multicast"]
-        announced_on = node.get("/v1/node")["announced_on"]
-        if announced_on == ["127.0.0.1"]:
-            # This machine has no network. Doctor finds that worth a word only for a node with `--lan`.
-            assert "multicast reaches only loopback" in multicast
-        else:
-            assert [on for on in announced_on if on not in multicast] == []
-
-
-@pytest.mark.heavy
 def test_two_nodes_with_different_keys_say_that_they_have_found_each_other(tmp_path: Path) -> None:
     """They cannot read each other's beacons, so nobody knows whether they were meant to connect."""
     with cluster() as c:
