@@ -97,8 +97,6 @@ def check_setup(*, force: bool = False) -> Path:
             "Give this command and the node's container the same volume and this variable:\n"
             "  --volume dayfly:/data --env XDG_CONFIG_HOME=/data"
         )
-    if force and keeps_records():
-        raise SetupError(f"{image_data_dir()} holds a node's data, and nothing was changed\n{_NEW_VOLUME}")
     return file
 
 
@@ -132,6 +130,15 @@ def keeps_records() -> bool:
     return (data_dir := image_data_dir()) is not None and os.path.exists(data_dir / JOURNAL_NAME)
 
 
+def _is_own_cluster(keys: Sequence[ClusterKey]) -> bool:
+    """Return whether the node already has one of these keys, so that its records reach no stranger."""
+    try:
+        own = load(gather({}, os.environ, standing_file())).read_cluster_keys()
+    except (ConfigError, KeyFileError):
+        return False
+    return any(key in own for key in keys)
+
+
 def write_setup(
     keys: Sequence[ClusterKey],
     settings: Mapping[str, Value],
@@ -150,6 +157,8 @@ def write_setup(
         hosts: names for clients, besides the machine's own.
     """
     file = check_setup(force=force)
+    if force and keeps_records() and not _is_own_cluster(keys):
+        raise SetupError(f"{image_data_dir()} holds a node's data, and nothing was changed\n{_NEW_VOLUME}")
     if (fixed := image_data_dir()) is not None:
         settings = {"data_dir": str(fixed), **settings}
     with _changing(file.parent), ExitStack() as undo:

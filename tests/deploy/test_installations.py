@@ -91,6 +91,25 @@ def test_force_takes_no_records_into_another_cluster(volume):
         assert "use a new volume" in output
 
 
+def test_force_joins_only_the_cluster_whose_records_the_volume_holds(tmp_path, request):
+    with closed_cluster(tmp_path, "nas") as (nas,):
+
+        def join(*flags):
+            return run(*nas.type("dayfly invite").split()[1:], *flags)
+
+        volume = request.getfixturevalue("volume")
+        assert join()[0] == 0
+        (volume / JOURNAL_NAME).touch()
+        code, output = join("--force", "--name", "renamed")
+        assert (code, settings().get("name")) == (0, "renamed"), output
+        for key in (ClusterKey(bytes(SECRET_BYTES)).line, "damaged"):
+            Path(settings()["key_file"]).write_text(key)
+            before = files(volume)
+            code, output = join("--force")
+            assert (code, files(volume)) == (1, before)
+            assert "use a new volume" in output
+
+
 def test_a_mounted_settings_file_is_overruled_by_force_and_not_by_a_new_volume(volume, tmp_path, monkeypatch):
     (tmp_path / "dayfly.toml").touch()
     monkeypatch.setattr(sources, "SHARED_FOLDER", tmp_path)
