@@ -7,7 +7,7 @@ connection is in one `Phase`, and any phase can end in CLOSED:
     NEW         ACTIVE      a slot is free. Otherwise it is closed after `head_timeout_s`.
     ACTIVE      SUBSCRIBED  its request opens a feed
     ACTIVE      PARKED      it is idle and a newcomer needs the slot, or it begins a download or broadcast
-                            while its address holds many slots
+                            while its address uses many slots
     SUBSCRIBED  ACTIVE      its next request arrives, and gets a slot as a NEW connection does
     PARKED      ACTIVE      the same
     ACTIVE      QUEUED      a trusted proxy has sent the head of a request, which names the client
@@ -169,6 +169,17 @@ class PortSlots:
 
     def _is_pool(self, address: str | None) -> bool:
         return address is not None and self.active.count(address) > FEW_CONNECTIONS_MAX
+
+    def uses_many(self, address: str) -> bool:
+        """Return whether an address uses over half of its limit. Idle connections yield, so they use none."""
+        excess = self.active.count(address) - self.limits.connections_per_address_max // 2
+        own = Phase.ACTIVE, counted_address(address)
+        return excess > 0 and excess > sum(slot.counted == own for slot in self.kept)
+
+    def is_nearly_used_up(self) -> bool:
+        """Return whether the connections that are not idle reach into the last eighth of all slots."""
+        idle = sum(slot.phase is Phase.ACTIVE for slot in self.kept)
+        return _is_near(self._taken - idle, self._slots_max)
 
     def full(self, address: str | None) -> str | None:
         """Return which limit leaves no slot for a request, as `WaitingRoom.wait` needs it."""
@@ -459,13 +470,21 @@ class ConnectionSlot:
     def begin_transfer(self, *, has_body: bool = False) -> None:
         """Park the connection for a download or broadcast, which have limits of their own.
 
-        This serves the other requests from a NAT with many viewers, so it begins when the address has used
-        half of its limit. Below that a player keeps its slot, which a flood could take between two segments.
+        This serves the other requests from a NAT with many viewers, so it begins when the address
+        `uses_many`. Below that a player keeps its slot, which a flood could take between two segments.
         """
-        port, weight = self.port, BODY_WEIGHT if has_body else 1
-        is_many = port.active.count(self.address or self.peer) > port.limits.connections_per_address_max // 2
-        if is_many and self.can_park(weight):
+        weight = BODY_WEIGHT if has_body else 1
+        if self.can_park(weight) and self.port.uses_many(self.address or self.peer):
             self.park(weight)
+
+    def may_wait_in_line(self) -> bool:
+        """Return False if the request has asked to wait, but would do so in a slot that others need.
+
+        Its client retries after a refusal. This serves the posts beside a crowd of such clients.
+        """
+        if self.phase is not Phase.ACTIVE or self.wait_max_s in (0, math.inf):
+            return True
+        return not (self.port.uses_many(self.address or self.peer) or self.port.is_nearly_used_up())
 
     def can_park(self, weight: int = 1) -> bool:
         return self.phase is Phase.ACTIVE and not self.port.parked.refusal(self.address or self.peer, weight)

@@ -105,7 +105,7 @@ class ResponseReservation:
         slot = CURRENT_SLOT.get()
         readers, now_s = slot.state.large_answers, trio.current_time()
         count = 0 if slot.phase is Phase.PARKED else 1
-        if readers.refusal(self.address, count):
+        if readers.refusal(self.address, count) or not slot.may_wait_in_line():
             yield 0
             return
         wait_s = min(slot.wait_max_s, slot.state.limits.upload_wait_s)

@@ -76,6 +76,29 @@ async def test_a_transfer_is_parked_only_once_its_address_has_used_half_of_its_l
     assert [slot.phase for slot in slots] == [Phase.PARKED] * 2 + [Phase.ACTIVE] * 32
 
 
+async def test_a_player_keeps_its_slot_beside_the_idle_connections_of_its_address():
+    port = port_with(HttpLimits(14_000, requests_max=512))
+    player, *others = await admitted(port, "192.0.2.1", 40)
+    for slot in others:
+        slot.offer(Idle(slot, None), 0)
+    player.begin_transfer()
+    assert player.phase is Phase.ACTIVE
+
+
+@pytest.mark.parametrize(("addresses", "waiting"), [(1, 32), (10, 70)])
+async def test_clients_that_can_retry_wait_in_line_only_in_spare_slots(addresses, waiting):
+    port, slots = port_with(HttpLimits(80, requests_max=80)), []
+    for number in range(waiting + 1):
+        [slot] = await admitted(port, f"192.0.2.{number % addresses}", 1)
+        await slot.begin_request(slot.peer, b"wait=9, health")
+        assert slot.may_wait_in_line() == (number < waiting)
+        slots.append(slot)
+    await slots[1].begin_request(slots[1].peer, b"")
+    assert slots[1].may_wait_in_line()
+    slots[0].offer(Idle(slots[0], None), 0)
+    assert slots[-1].may_wait_in_line()
+
+
 async def test_finished_transfers_leave_room_to_park_further_ones():
     port = port_with(HttpLimits(14_000, requests_max=512))
     for _ in range(1000):
@@ -198,7 +221,7 @@ async def test_random_lives_reach_each_limit_and_exceed_none(autojump_clock, con
         for port in world.ports:
             nursery.start_soon(port.retry_waiting)
         async with trio.open_nursery() as lives:
-            for _ in range(250):  # One pool grows slowly.
+            for _ in range(350):  # One pool grows slowly.
                 lives.start_soon(world.live, random.uniform(0, 100), "10.0.0.1")
             for _ in range(150):  # Many addresses join it.
                 address = PROXY if random.random() < 0.3 else f"10.0.1.{random.randrange(30)}"

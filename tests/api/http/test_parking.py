@@ -49,6 +49,15 @@ def test_paused_viewers_do_not_lock_their_address_out(node):
         assert is_served(node)
 
 
+def test_clients_in_line_do_not_lock_their_address_out_where_nothing_is_parked():
+    with lone_node("--downloads-max", "1", "--connections-max", "100") as node, ExitStack() as clients:
+        put(node, "video", bytes(20 * MIB))
+        assert status_of(clients.enter_context(begin_request(node, "GET /v1/files/video"))) == 200
+        for _ in range(70):
+            clients.enter_context(begin_request(node, "GET /v1/files/video", prefer="wait=20, health"))
+        assert is_served(node)
+
+
 def test_waiting_broadcasts_do_not_lock_their_address_out(node):
     with ExitStack() as senders:
         for _ in range(70):
@@ -60,12 +69,17 @@ def test_waiting_broadcasts_do_not_lock_their_address_out(node):
 
 async def test_a_viewer_gets_the_answer_to_a_request_that_follows_its_download(node):
     first_byte = GET.replace(b" / ", b" /v1/files/video ")[:-2] + b"Range: bytes=0-0\r\n\r\n"
-    viewers = [await RawClient.connect(node.port, "127.0.0.2") for _ in range(36)]
-    for viewer in viewers:
+    with ExitStack() as slow:
+        for _ in range(32):  # Beside these, the viewer is parked.
+            post = begin_request(
+                node, "POST /v1/records", "127.0.0.2", content_length=1, expect="100-continue"
+            )
+            assert status_of(slow.enter_context(post)) == 100
+        viewer = await RawClient.connect(node.port, "127.0.0.2")
         await viewer.say(first_byte * 2 + POST)
         assert [(await viewer.answer()).status for _ in range(3)] == [206, 206, 201]
         assert (await viewer.ask(first_byte)).status == 206
-    for viewer in viewers:
+        assert node.get("/v1/node")["clients"]["connections_without_slot"] > 0
         await viewer.stream.aclose()
 
 
