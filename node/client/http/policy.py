@@ -77,11 +77,12 @@ def place_in_line(errors: Mapping[str, RequestError], failed_rounds: int, left_s
 
     A crowded node gives each free slot to a request in its line, so a client that only retries gets none.
     Another node may have room sooner. So with several, the crowded ones take turns, in short waits at first.
+    Each wait leaves time to ask the other nodes again.
     """
     crowded = sorted(node for node, error in errors.items() if is_busy(error) or _is_too_many(error))
     if failed_rounds < 2 or not crowded:
         return {}
-    wait_s = left_s if len(errors) == 1 else min(left_s, _LINE_STEP_S * (failed_rounds - 1))
+    wait_s = left_s if len(errors) == 1 else min(left_s / 2, _LINE_STEP_S * (failed_rounds - 1))
     return {crowded[failed_rounds % len(crowded)]: wait_s}
 
 

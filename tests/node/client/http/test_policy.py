@@ -100,10 +100,15 @@ def test_a_transfer_obeys_retry_after(monkeypatch):
 def test_a_call_waits_in_line_at_its_crowded_nodes_in_turn():
     crowded, missing = NodeRefused(429, "too-many"), NodeRefused(404, "not-found")
     both = {"a": crowded, "b": crowded}
-    assert [place_in_line(both, rounds, 10) for rounds in (1, 2, 3, 4)] == [{}, {"a": 4}, {"b": 8}, {"a": 10}]
+    assert [place_in_line(both, rounds, 20) for rounds in (1, 2, 3, 4)] == [{}, {"a": 4}, {"b": 8}, {"a": 10}]
     assert place_in_line({"a": missing, "b": crowded}, 2, 10) == {"b": 4}
     assert place_in_line({"a": crowded}, 2, 10) == {"a": 10}
     assert place_in_line({"a": missing}, 2, 10) == {}
+
+
+def test_a_wait_in_line_leaves_time_to_ask_the_other_nodes_again():
+    errors = {"a": NodeUnreachable("it restarts"), "b": NodeRefused(503, "busy")}
+    assert place_in_line(errors, 9, 10) == {"b": 5}
 
 
 def test_a_download_waits_in_line_at_the_node_to_which_it_is_redirected():
