@@ -241,21 +241,62 @@ def test_slices_grow_although_the_syncs_of_each_take_over_half_a_second(open_tab
     assert methods.count("PATCH") <= 10  # Five are usual. The smallest slices would need 16.
 
 
-def test_slices_grow_again_after_the_disk_has_become_slow(open_tab):
-    """By the page's clock, the first slice takes 20 ms, and each later one 620 ms, whatever its size."""
+def time_slices(tab, link_ms_per_kib=0, sync_ms=0):
+    """Set what slices take by the page's clock, and list their KiB in `slices`. The first sync is free."""
+    script = """([linkMsPerKib, slowSyncMs]) => {
+        const real = fetch;
+        let now = 0;
+        window.slices = [];
+        performance.now = () => now;
+        window.fetch = async (path, options) => {
+            const answer = await real(path, options);
+            if (options?.method !== "PATCH") return answer;
+            const syncMs = slices.length ? slowSyncMs : 0;
+            slices.push(options.body.size / 1024);
+            now += 20 + linkMsPerKib * slices.at(-1) + syncMs;
+            const timed = new Response(null, answer);
+            timed.headers.set("server-timing", `sync;dur=${syncMs}`);
+            return timed;
+        };
+    }"""
+    tab.page.evaluate(script, [link_ms_per_kib, sync_ms])
+
+
+@pytest.mark.parametrize(
+    ("times", "slices"),
+    [
+        pytest.param({"sync_ms": 600}, [256, 512, 1024, 2048], id="the disk becomes slow"),
+        pytest.param({"link_ms_per_kib": 0.8}, [256, 512, 1024, 512, 1024], id="10 Mbit/s"),
+        pytest.param({"link_ms_per_kib": 8, "sync_ms": 600}, [256] * 4, id="1 Mbit/s"),
+    ],
+)
+def test_only_a_slow_link_keeps_slices_small(open_tab, times, slices):
+    with single() as node:
+        tab = open_tab(node)
+        time_slices(tab, **times)
+        drop(tab, "a.bin", sum(slices) * 1024)
+        says(tab, "on 1/1 node")
+        assert tab.page.evaluate("slices") == slices
+        tab.close()
+
+
+def test_slices_stay_within_the_body_limit_of_a_proxy(open_tab):
     script = """() => {
         const real = fetch;
-        window.slices = 0;
-        performance.now = () => slices && 620 * slices - 600;
-        window.fetch = (path, options) => {
-            if (options?.method === "PATCH") slices++;
-            return real(path, options);
-        };
+        window.fetch = (path, options) =>
+            options?.body?.size > limit ? new Response("", { status: 413 }) : real(path, options);
     }"""
     with single() as node:
         tab = open_tab(node)
+        tab.page.evaluate(f"window.limit = {MIB}")
         tab.page.evaluate(script)
-        drop(tab, "a.bin", 4 * MIB - 1)
-        says(tab, "on 1/1 node")
-        assert tab.page.evaluate("slices") == 6  # in KiB: 256, 512, 256, 512, 1024 and the rest
+        time_slices(tab)
+        for name, size in (("a.bin", 251 * 20_000), ("b.bin", 251 * 16_000)):
+            drop(tab, name, size)
+            says(tab, f"{size / MIB:.1f} MiB on 1/1 node")
+            assert node.ask("GET", f"/v1/files/{name}").body == bytes(range(251)) * (size // 251)
+        assert [kib for kib in tab.page.evaluate("slices") if kib > 1024] == [2048]
+        tab.page.evaluate("window.limit = 1000")
+        drop(tab, "c.bin", MIB)
+        says(tab, "answered 413")
         tab.close()

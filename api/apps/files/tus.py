@@ -259,8 +259,12 @@ class _Tus:
                 upload.expect(upload.length)
             await self._append(upload)
             await self.publish_if_complete(upload)
+            began_s = trio.current_time()
             await upload.sync()
-        return _answer(204, upload)
+        response = _answer(204, upload)
+        # With this, the dashboard tells a slow disk from a slow link.
+        response.headers["server-timing"] = f"sync;dur={(trio.current_time() - began_s) * 1000:.0f}"
+        return response
 
     async def publish_if_complete(self, upload: Upload) -> None:
         """Returns only once the record of a complete upload is durable."""

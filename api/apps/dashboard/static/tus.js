@@ -4,7 +4,7 @@ import { UNREADABLE } from "./picked.js";
 import { PAGE, logIn, may, send, session } from "./session.js";
 
 const TUS = { "tus-resumable": "1.0.0" };
-/** `fetch` reports no upload progress, so the file goes in slices. Each may take this beyond a fixed cost. */
+/** `fetch` reports no upload progress, so the file goes in slices. Each may take this beyond its syncs. */
 const SLICE_MS = 500;
 const SLICE_BYTES = { least: 256 * 1024, most: 32 * 1024 * 1024 };
 const RETRY_MS = 1000;
@@ -14,10 +14,13 @@ const SILENCE_MS = 75_000;
 const SLICE_MS_MAX = SILENCE_MS / 5;
 const WAIT_STATUSES = [408, 429, 502, 503, 504];
 
+/** The largest slice. It shrinks if a proxy refuses one, as nginx does above 1 MiB by default. */
+let sizeMax = SLICE_BYTES.most;
+
 /** A failure that may pass, so the upload waits. */
 class Break extends Error {}
 
-/** A failure that ends the upload. The message is the reason, and `cause` any error code of the node. */
+/** A failure that ends the upload. The message is the reason, and `cause` the error code or else the status. */
 export class Refusal extends Error {}
 
 export const NO_LOGIN = "no-login";
@@ -107,7 +110,6 @@ async function create(file, name, signal, replaces) {
 /** Send what the node lacks according to the headers `state`. Resolves to the path of the stored file. */
 async function sendSlices(file, path, state, signal, onProgress) {
   let size = SLICE_BYTES.least;
-  let quickest = Infinity;
   while (!state.has("content-location")) {
     const offset = Number(state.get("upload-offset"));
     const began = performance.now();
@@ -115,19 +117,22 @@ async function sendSlices(file, path, state, signal, onProgress) {
     try {
       state = await ask("PATCH", path, signal, headers, file.slice(offset, offset + size));
     } catch (error) {
+      if (error instanceof Refusal && error.cause === 413 && size > SLICE_BYTES.least) {
+        size /= 2;
+        sizeMax = size;
+        continue;
+      }
       // `fetch` fails in the same way for an unreadable file as for a broken connection.
       await read(file, offset, size);
       throw error;
     }
     onProgress(Number(state.get("upload-offset")));
-    // Each request pays for a round trip and the node's syncs, which a smaller slice does not shorten.
-    // The quickest request shows that cost. It counts twice, because the syncs of a slow disk vary.
-    // The smallest slice measures it anew, because a disk can become slow during the upload.
-    const took = performance.now() - began;
-    quickest = size === SLICE_BYTES.least ? took : Math.min(quickest, took);
+    // A smaller slice does not shorten the node's syncs. They count twice, so that on a slow disk more time
+    // goes into sending than into syncing.
+    const syncMs = Number(/\bsync;dur=(\d+)/.exec(state.get("server-timing"))?.[1] ?? 0);
     size =
-      took < Math.min(SLICE_MS + 2 * quickest, SLICE_MS_MAX)
-        ? Math.min(size * 2, SLICE_BYTES.most)
+      performance.now() - began < Math.min(SLICE_MS + 2 * syncMs, SLICE_MS_MAX)
+        ? Math.min(size * 2, sizeMax)
         : Math.max(size / 2, SLICE_BYTES.least);
   }
   return state.get("content-location");
@@ -160,6 +165,6 @@ async function ask(method, path, signal, headers = {}, body) {
   if (WAIT_STATUSES.includes(answer.status) || receipt.code === "upload-offset")
     throw new Break(receipt.detail ?? `the node answered ${answer.status}`);
   throw new Refusal(receipt.detail ?? `The node answered ${answer.status}. Send the file again.`, {
-    cause: receipt.code,
+    cause: receipt.code ?? answer.status,
   });
 }
