@@ -31,6 +31,8 @@ FORM_TEXT_BYTES_MAX: Final = 64 * 1024
 FORM_FIELDS: Final = ("encode", *accepted_in(Place.UPLOAD))
 
 _BARE_BOUNDARY = re.compile(r';\s*boundary=([^\s;,"]+)', re.IGNORECASE)
+# Without quotes, a comma or a space may end a boundary or belong to it. The form's first line shows which.
+_BOUNDARY_REST = re.compile(r"[ ,][ -~]{0,200}")
 _BLANK_LINE = b"\r\n\r\n"
 # Browsers and curl send a backslash as it is, Go and older curl double it. Werkzeug would drop a single one.
 _FOLDER_MARK = re.compile(r'\\\\|\\(?!")')
@@ -154,6 +156,8 @@ class Form:
             raise Problem("too-large", f"the form has too many parts; {most}")
         head = decode_name(await self._text_before(_BLANK_LINE, "a part with headers"))
         self._buffer = self._buffer.removeprefix(_BLANK_LINE)
+        if self._parts == 1 and (rest := _BOUNDARY_REST.match(head)):
+            self._delimiter += rest[0].rstrip().encode()
         lines = [line.partition(":") for line in head.split("\r\n")]
         headers = {name.lower(): value.strip() for name, _, value in lines}
         disposition = _FOLDER_MARK.sub("/", headers.get("content-disposition", "")[:2048])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from api.apps.files.bodies import boundary_of
+from api.apps.files.bodies import Form, boundary_of, in_pieces
 
 TEXT = b"Report\r\n------------\r\nall well"
 
@@ -22,6 +22,26 @@ TEXT = b"Report\r\n------------\r\nall well"
 )
 def test_a_boundary_ends_with_its_parameter(parameters, boundary):
     assert boundary_of(f"multipart/form-data; {parameters}") == boundary
+
+
+@pytest.mark.parametrize(
+    ("declared", "used"),
+    [
+        ("----,1", b"----,1"),
+        ("---- Part, 1", b"---- Part, 1"),
+        ("a,charset=utf-8", b"a"),
+        ("a, multipart/form-data", b"a"),
+    ],
+)
+@pytest.mark.parametrize("padding", [b"", b" \t"])
+async def test_the_body_shows_whether_a_comma_or_space_belongs_to_the_boundary(declared, used, padding):
+    part = b"--%s%s\r\nContent-Disposition: form-data; name=a\r\n\r\n%s\r\n" % (used, padding, TEXT)
+    boundary = boundary_of(f"multipart/form-data; boundary={declared}")
+    form = Form(in_pieces(2 * part + b"--%s--" % used), boundary, parts_max=2)
+    texts = []
+    while await form.next_part():
+        texts.append(await form.read())
+    assert texts == [TEXT, TEXT]
 
 
 @pytest.fixture
