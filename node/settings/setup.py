@@ -42,6 +42,10 @@ USUAL_DOWN_AFTER = "30s"
 
 _HEADER = "# The settings of `dayfly up` for this user. `dayfly up --help` describes them.\n"
 
+USE_VOLUME = (
+    "Give this command and the node's container the same volume and this variable:\n"
+    "  --volume dayfly:/data --env XDG_CONFIG_HOME=/data"
+)
 _NEW_VOLUME = "To leave its cluster, use a new volume: --force would take the records along"
 
 Value = str | bool | Sequence[str]
@@ -90,14 +94,21 @@ def check_setup(*, force: bool = False) -> Path:
         raise SetupError(str(error)) from None
     except RuntimeError:
         raise SetupError("this user has no home folder; set HOME") from None
-    is_in_volume = any(os.path.ismount(folder) for folder in file.parents[:-1])
-    if in_image() and not (os.environ.get("XDG_CONFIG_HOME") or is_in_volume):
+    if in_image() and not os.environ.get("XDG_CONFIG_HOME") and not _is_writable(file):
         raise SetupError(
-            "this container has no folder that keeps settings, and nothing was changed\n"
-            "Give this command and the node's container the same volume and this variable:\n"
-            "  --volume dayfly:/data --env XDG_CONFIG_HOME=/data"
+            f"this container has no folder that keeps settings, and nothing was changed\n{USE_VOLUME}"
         )
     return file
+
+
+def _is_writable(file: Path) -> bool:
+    return os.access(next(folder for folder in file.parents if os.path.exists(folder)), os.W_OK)
+
+
+def ends_with_container(file: Path) -> bool:
+    """Return whether the settings are in the image's default folder, and outside any volume."""
+    is_in_volume = any(os.path.ismount(folder) for folder in file.parents[:-1])
+    return in_image() and not (os.environ.get("XDG_CONFIG_HOME") or is_in_volume)
 
 
 def _ways_on(earlier: Path) -> str:
@@ -200,15 +211,22 @@ def write_setup(
             raise
         with suppress(OSError):
             system.sync_directory(file.parent)
-    return Setup(file, config, earlier, watching, _overruling(table))
+    return Setup(file, config, earlier, watching, _overruling(file, table))
 
 
-def _overruling(table: Mapping[str, Value]) -> list[str]:
+def _overruling(file: Path, table: Mapping[str, Value]) -> list[str]:
+    def differs(key: str, variable: str) -> bool:
+        try:
+            given = read_setting(gather({}, {variable: os.environ[variable]}, file), key)
+            return bool(given != read_setting(gather({}, {}, file), key))
+        except ConfigError:
+            return True
+
     return [
         name
         for setting in SETTINGS
         for name in setting.envs
-        if setting.key in table and os.environ.get(name, table[setting.key]) != table[setting.key]
+        if setting.key in table and name in os.environ and differs(setting.key, name)
     ]
 
 

@@ -48,10 +48,22 @@ def volume(home, tmp_path, monkeypatch):
 )
 def test_without_a_folder_for_settings_a_set_up_says_what_to_pass(volume, monkeypatch, command):
     monkeypatch.delenv("XDG_CONFIG_HOME")
+    monkeypatch.setenv("HOME", "/proc/sys")  # Not even root can write there.
     code, output = run(*command)
     assert (code, files(volume)) == (1, {})
     assert "--env XDG_CONFIG_HOME=/data" in output
     assert "XDG_CONFIG_HOME=" not in (DEPLOY / "Dockerfile").read_text()
+
+
+def test_a_set_up_in_a_writable_home_works_and_says_that_it_does_not_last(volume, home, monkeypatch):
+    monkeypatch.delenv("XDG_CONFIG_HOME")
+    monkeypatch.setenv("HOME", str(home))
+    monkeypatch.setattr(os.path, "ismount", lambda _: False)  # /tmp may be a file system of its own.
+    code, output = run("init")
+    assert code == 0, output
+    assert settings()["private"] is True
+    assert "end with this container" in output
+    assert "--env XDG_CONFIG_HOME=/data" in output
 
 
 def test_what_init_prints_in_the_image_is_true(volume, monkeypatch):
@@ -72,6 +84,14 @@ def test_init_promises_no_closed_node_against_a_variable(home, monkeypatch):
     output = run("init")[1]
     assert "Variables:   DAYFLY_PRIVATE (" in output
     assert "Only clients with a token" not in output
+
+
+@pytest.mark.parametrize("text", ["true", "1"])
+def test_a_variable_that_agrees_with_the_settings_overrules_nothing(home, monkeypatch, text):
+    monkeypatch.setenv("DAYFLY_PRIVATE", text)
+    output = run("init")[1]
+    assert "Variables:" not in output
+    assert "Only clients with a token" in output
 
 
 def test_the_certificate_has_the_host_names_of_the_compose_file(volume, monkeypatch):

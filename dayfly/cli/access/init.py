@@ -172,6 +172,13 @@ def report(setup: "Setup", headline: str, more: Sequence[str] = ()) -> None:
 
 
 def _next_steps(setup: "Setup") -> list[str]:
+    from node.settings.setup import USE_VOLUME, ends_with_container
+
+    if ends_with_container(setup.file):
+        return [
+            "The settings and keys end with this container; a new one starts an open node.",
+            *USE_VOLUME.splitlines(),
+        ]
     if in_image():
         return [
             f"Start the node with this volume and XDG_CONFIG_HOME={setup.file.parent.parent}.",
