@@ -46,7 +46,7 @@ class Contact(Struct, frozen=True, gc=False):
         sync_age_s: see `Peer.sync_age_s`.
         can_agree: neither store is full, and pings compare records.
         is_crowded_out: its pushes arrive late, and the two have neither agreed nor compared since the link
-            came up or this node woke. Only a comparison finds what it took before, and waits behind them.
+            came up. Only a comparison finds what it took before, and waits behind them.
         urgent_ms: while its urgent pushes arrive late, the time stamp of the last one. A link keeps their
             order, so only newer urgent records may still wait in its outbox.
     """
@@ -169,7 +169,7 @@ class ContactLog:
                 sync_age_s=peer.sync_age_s(now.s),
                 can_agree=not reconciliation.cannot_agree(node) and reconciliation.has_window(peer),
                 is_crowded_out=(
-                    peer.hello.records > 0 and not self._is_checked(node, peer) and _pushes_late(peer, now)
+                    peer.hello.records > 0 and self._checked_s(node, peer) == -inf and _pushes_late(peer, now)
                 ),
                 urgent_ms=peer.urgent_ms if _is_late(peer, peer.urgent_s, peer.urgent_ms, now) else None,
             )
@@ -195,15 +195,15 @@ class ContactLog:
         took before the link came up or this node woke, so the two must have agreed or compared since.
         """
         return (
-            self._is_checked(node, peer)
+            self._checked_s(node, peer) > self._awake_s
             and peer.is_slow
             and self._reconciliation.is_trailing(node)
             and not _pushes_late(peer, now)
         )
 
-    def _is_checked(self, node: bytes, peer: Peer) -> bool:
-        """Return whether the two have agreed or compared since the link came up and this node woke."""
-        return max(self._reconciliation.compared_s.get(node, -inf), peer.synced_s or -inf) > self._awake_s
+    def _checked_s(self, node: bytes, peer: Peer) -> float:
+        """Return when the two last agreed or compared on this link; -inf if never."""
+        return max(self._reconciliation.compared_s.get(node, -inf), peer.synced_s or -inf)
 
     def _note_answer(self, node: bytes, now: Now) -> None:
         self._awaited_s.pop(node, None)

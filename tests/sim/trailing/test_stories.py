@@ -133,6 +133,63 @@ def test_an_alarm_waits_while_ordinary_records_crowd_out_the_first_comparison_of
 
 
 @pytest.mark.heavy
+def test_an_alarm_waits_for_the_first_comparison_of_a_link_of_any_age(monkeypatch):
+    monkeypatch.setattr("tests.sim.trailing.cluster.WITHIN_S", 680)
+    house = Trailing((64, 0.7, 10), seed=1)
+    house.stop(house["nas"], "leave")
+    due_s = house.begin_check("job", "plan")
+    for _ in range(30):
+        house.burst(house["hub"], 12)
+        house.run(1)
+    house.run_to(due_s - 315)
+    house.cut(house["pi"])
+    house.flood(33)
+    house.run(33)
+    house.take_report("pi", "job")
+    house.run(2)
+    house.heal()
+    assert house.world.run_until(lambda: house["pi"].links, 60, every_s=0.01)
+    house.burst(house["hub"], 700)
+    house.burst(house["pi"], 700)
+    house.flood(80)
+    house.run_to(due_s + 90)
+    assert not house.has_report("hub", "job")
+    assert house.world.run_until(lambda: house.has_report("hub", "job"), 200, every_s=1)
+    assert house.alarms("job") == []
+
+
+@pytest.mark.heavy
+def test_a_stall_does_not_make_an_alarm_wait_for_ordinary_records():
+    """The link has stayed up, so a report from the time of the stall would have been pushed."""
+    house = Trailing((64, 0.7, 10), seed=1)
+    house.stop(house["nas"], "leave")
+    due_s = house.begin_check("job")
+    house.run_to(due_s - 40)
+    house.flood(100)
+    house.run(25)
+    house["hub"].pause()
+    house.run(6)
+    house["hub"].resume(timer_first=True)
+    house.run_to(due_s + 90)
+    assert house["hub"] in house.alarms("job")
+
+
+@pytest.mark.heavy
+def test_an_alarm_waits_behind_the_urgent_records_of_a_machine_whose_clock_is_ahead():
+    house = Trailing((64, 0.7, 10), offsets_ms=(0, 0, 9_000), seed=1)
+    house.stop(house["nas"], "leave")
+    due_s = house.begin_check("job", "plan")
+    house.run_to(due_s - 18)
+    for _ in range(15):
+        house.burst(house["hub"], 110)
+        house.burst(house["pi"], 110, priority="5")
+        house.run(1)
+    house.take_report("pi", "job")
+    assert house.world.run_until(lambda: house.has_report("hub", "job"), 150, every_s=1)
+    assert house.alarms("job") == []
+
+
+@pytest.mark.heavy
 def test_an_alarm_waits_for_a_report_that_the_trailing_machine_has_only_announced():
     """The till has reported during an outage, so `pi` fetches the report, and does not push it on."""
     house = trailing("slow", has_till=True)

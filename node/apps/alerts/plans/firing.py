@@ -26,11 +26,13 @@ def horizon_ms(contacts: Contacts, now: Now) -> int:
     """Return up to which time plans are due: by this node's clock, and by what each peer said of its own.
 
     A renewal overtakes ordinary records, but not urgent ones. So behind a backlog of urgent records, a plan
-    waits until that backlog has arrived up to its due time, for at most `WAITING_S_MAX`.
+    waits until that backlog has arrived up to its due time, for at most `WAITING_S_MAX`. Its time stamps are
+    converted to the slowest clock, because a renewal is in time by that one.
     """
     clocks_ms = [peer.clock_ms - _margin_ms(contacts) for peer in contacts.peers]
+    slowest_ms = min([0, *(peer.offset_ms for peer in contacts.peers)])
     backlogs_ms = [
-        max(peer.urgent_ms, now.wall_ms - round(WAITING_S_MAX * 1000))
+        max(peer.urgent_ms - peer.offset_ms + slowest_ms, now.wall_ms - round(WAITING_S_MAX * 1000))
         for peer in contacts.peers
         if peer.urgent_ms is not None and not peer.in_sync
     ]
@@ -89,13 +91,11 @@ def agrees(peer: Contact, now: Now, waiting_since_s: float) -> bool:
 
     A pong alone does not show that, because it overtakes queued records. But its fingerprint then differs
     from this node's, and the node waits for a comparison, or for `DIFFERENCE_S_MAX`. That limit does not
-    hold while a backlog crowds out the first comparison of a new link, which is given up after a minute.
+    hold while a backlog crowds out the first comparison of a link, which is given up after a minute.
     """
     if peer.in_sync or peer.compared_s >= waiting_since_s:
         return True
-    if peer.is_crowded_out and now.s < peer.up_s + WAITING_S_MAX:
-        return False
-    return now.s >= waiting_since_s + DIFFERENCE_S_MAX
+    return now.s >= waiting_since_s + DIFFERENCE_S_MAX and not peer.is_crowded_out
 
 
 def needs_ping(peer: Contact, contacts: Contacts, now: Now, due_at: int | None) -> bool:
