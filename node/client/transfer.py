@@ -95,7 +95,7 @@ class FileTransfer:
         self.timeout_s = timeout_s
         self._on_progress = on_progress
         self._reported_s = 0.0
-        self._wait_s = 0.0  # the `Request.wait_s` of the current attempt, also after a redirect
+        self.wait_s = 0.0  # the `Request.wait_s` of the current attempt, also after a redirect
         self._furthest = Counter[str]()  # by node; bytes that are sent again are no progress
 
     def report(self, progress: FileProgress) -> None:
@@ -120,7 +120,7 @@ class FileTransfer:
         # An upload stays with a silent node: it would begin anew on the next, and could end on both.
         repeat = Repeat.ANY_TIME if method in ("GET", "HEAD") else Repeat.AFTER_FAILURE
         request = Request(
-            method, path, body, headers, repeat, is_long=True, wait_s=self._wait_s, work_s=work_s
+            method, path, body, headers, repeat, is_long=True, wait_s=self.wait_s, work_s=work_s
         )
         # After a redirect, the client's own nodes are no alternative.
         is_own = bool(self.address.ip) or self.address in self._addresses
@@ -166,7 +166,7 @@ class FileTransfer:
             for address in self.each_node():
                 while True:
                     self.address, before = address, self._furthest.total()
-                    self._wait_s = line.pop(address.label, 0.0)
+                    self.wait_s = line.pop(address.label, 0.0)
                     try:
                         return attempt()
                     except (NodeRefused, NodeUnreachable) as error:
@@ -180,7 +180,7 @@ class FileTransfer:
                             failures[address.label] = error
                             break
                     finally:
-                        self._wait_s = 0.0
+                        self.wait_s = 0.0
             errors = list(failures.values())
             refusals = [error for error in errors if isinstance(error, NodeRefused)]
             refusals.sort(key=lambda refusal: refusal.code == CATCHING_UP)  # a ready node knows better

@@ -229,7 +229,7 @@ class _Download:
         silent_nodes = self._transfer.outages.silent_nodes
         if other in silent_nodes:
             raise NodeUnreachable(self._why_elsewhere(asked.node, other, silent_nodes[other]))
-        began_s = time.monotonic()
+        began_s = time.monotonic() + self._transfer.wait_s  # A wait in line is no silence.
         done_before = self.done
         # The user did not name the other node, so it gets no credentials.
         self._transfer.address = NodeAddress(other, ca=asked.ca)

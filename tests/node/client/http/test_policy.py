@@ -123,3 +123,23 @@ def test_a_download_waits_in_line_at_the_node_to_which_it_is_redirected():
         stream = io.BytesIO()
         write_file(FileTransfer(Client(first.url).addresses, 75, None), file, stream)
         assert (stream.getvalue(), len(crowded.requests)) == (b"x", 3)
+
+
+def test_a_redirected_download_returns_to_a_node_that_has_crashed_while_it_waited_in_line(monkeypatch):
+    monkeypatch.setattr("node.client.files.download._SILENT_S", 0)
+    monkeypatch.setattr("node.client.transfer.sleep", lambda _: None)
+    real_send = exchange.send_unchecked
+    with mock_node(429) as crowded, mock_node(307, {"location": f"{crowded.url}/v1/files/a"}) as first:
+
+        def crash_if_in_line(address, *request):
+            if address.node == crowded.url and "wait=" in request[-1]["prefer"]:
+                crowded.status = 200
+                raise NodeUnreachable("it has crashed")
+            return real_send(address, *request)
+
+        monkeypatch.setattr(exchange, "send_unchecked", crash_if_in_line)
+        crowded.answer = lambda _: b"x"
+        file = SimpleNamespace(id="a", size=1, sha256=sha256(b"x").hexdigest(), nodes=[])
+        stream = io.BytesIO()
+        write_file(FileTransfer(Client(first.url).addresses, 75, None), file, stream)
+        assert stream.getvalue() == b"x"
