@@ -2,12 +2,12 @@
 
 import os
 from collections.abc import Generator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
 from storage import system
 from storage.files.blob import BYTES_NAME, WHOLE_NAME, save
+from storage.files.workers import Workers
 
 # From this many blobs on, one `syncfs` is used instead of two syncs for each. On ext4 that stores 250 blobs
 # of 4 KiB six times as fast, and takes 30 % off `send` of 2,000 such files to two nodes (measured).
@@ -15,7 +15,7 @@ SYNCFS_BLOBS_MIN = 16
 
 # Without `syncfs`, this many syncs run concurrently, so that the file system can serve them with one commit.
 # One after the other, those of a full batch would outlast a client's timeout on a slow disk.
-_SYNCERS = ThreadPoolExecutor(16, "sync")
+_SYNCERS = Workers("sync", 16)
 
 
 def save_whole(blobs: Sequence[tuple[Path, bytes]]) -> None:

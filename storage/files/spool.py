@@ -9,13 +9,14 @@ resumable upload has a note with the number of its synced bytes, and a restart k
 
 import os
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import suppress
 from pathlib import Path
 
 from storage import system
 from storage.data_dir import replace_file
 from storage.files.blob import BYTES_NAME, FLUSH_BYTES, PAGES_NAME, mark_whole, opened, save, write_at
+from storage.files.workers import Workers
 from validator.manifest import CHUNK_BYTES, FileHasher, Manifest
 
 _NOTE_NAME = "note"
@@ -26,8 +27,8 @@ _BACKGROUND_BYTES_MIN = 256 * 1024
 # Saving the note takes two more syncs. While the disk is slower than the upload, it is saved only this often.
 _NOTE_EVERY_BYTES = 8 * FLUSH_BYTES
 
-_HASHERS = ThreadPoolExecutor(os.cpu_count(), "hash")
-_SYNCERS = ThreadPoolExecutor(thread_name_prefix="sync")
+_HASHERS = Workers("hash", os.cpu_count())
+_SYNCERS = Workers("sync")
 
 
 class Spool:

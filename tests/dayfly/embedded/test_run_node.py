@@ -173,3 +173,48 @@ def test_several_threads_can_start_nodes_concurrently():
 
     with ThreadPoolExecutor(4) as pool:
         assert list(pool.map(use_a_node, "abcd")) == [["a"], ["b"], ["c"], ["d"]]
+
+
+STORE_FILES = """
+import hashlib, io, json, multiprocessing, threading, urllib.request
+import dayfly
+
+def store(node, name):
+    head = json.dumps({"id": name, "size": len(name), "sha256": hashlib.sha256(name.encode()).hexdigest()})
+    urllib.request.urlopen(f"{node.url}/v1/file-batches", f"{head}\\n{name}".encode(), timeout=60).close()
+    client = dayfly.Client(node.url)
+    client.send(io.BytesIO(name.encode() * 2_000_000), id=f"large-{name}")
+    print(*sorted(file.id for file in client.files() if name in file.id), flush=True)
+
+def work(name):
+    with dayfly.run_node(multicast="off") as node:
+        store(node, name)
+
+def after_a_fork():
+    work("first")
+    child = multiprocessing.get_context("fork").Process(target=work, args=["later"])
+    child.start()
+    child.join(60)
+    child.kill()
+
+def after_the_main_thread():
+    def serve():
+        with dayfly.run_node(multicast="off") as node:
+            try:
+                store(node, "first")
+            finally:
+                stored.set()
+            threading.main_thread().join()
+            store(node, "later")
+
+    stored = threading.Event()
+    threading.Thread(target=serve).start()
+    stored.wait()
+"""
+
+
+@pytest.mark.parametrize("when", ["after_a_fork", "after_the_main_thread"])
+def test_a_node_stores_files_where_a_thread_pool_stops_working(when):
+    command = [sys.executable, "-c", f"{STORE_FILES}\n{when}()"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=120)
+    assert done.stdout.split() == ["first", "large-first", "large-later", "later"], done.stderr

@@ -1,0 +1,32 @@
+"""Threads that hash and sync files, and that last as long as the process."""
+
+import os
+import threading
+from collections.abc import Callable
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from functools import cache
+from typing import ParamSpec, TypeVar
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Workers(Executor):
+    """A thread pool that also serves a node whose program has forked, or has ended its main thread.
+
+    After a fork, a `ThreadPoolExecutor` waits for the parent's threads, so each process gets its own. After
+    the end of the main thread it refuses all work, so the caller then does the work itself.
+    """
+
+    def __init__(self, name: str, count: int | None = None) -> None:
+        self._pool_of = cache(lambda _pid: ThreadPoolExecutor(count, name))
+
+    def submit(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        if threading.main_thread().is_alive():
+            return self._pool_of(os.getpid()).submit(work, *args, **kwargs)
+        done = Future[T]()
+        try:
+            done.set_result(work(*args, **kwargs))
+        except Exception as error:
+            done.set_exception(error)
+        return done
