@@ -44,11 +44,11 @@ _SNIFFED_FROM_BYTES: Final = 4_096
 _OCTETS: Final = "application/octet-stream"
 
 # Apprise sends a long message as a file with such a name, and without `message`. Phones would show only the
-# name. The first form is that of 2.4, from 8,000 bytes of JSON on, and the second that of 2.5, from 4,096
-# bytes of text on.
-_APPRISE_TEXT_NAME: Final = re.compile(
-    r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\.txt|[0-9]{14}-message\.(txt|md|html)"
-)
+# name. Version 2.4 does so from 8,000 bytes of JSON on. A user's own file can have the name that 2.5 gives,
+# so that name counts only from the size at which Apprise uses it.
+_APPRISE_2_4_NAME: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\.txt")
+_APPRISE_NAME: Final = re.compile(r"[0-9]{14}-message\.(txt|md|html)")
+_APPRISE_BYTES_MIN: Final = 4_096
 
 # The TTL for `Cache: no`: long enough to reach all connected phones.
 UNCACHED_S: Final = 60
@@ -321,7 +321,7 @@ def _text(params: NtfyParams, body: bytes, content_type: str) -> tuple[str, str]
         except NotText:
             return b64encode(body).decode(), BINARY
     name, message = params.value("filename"), params.message()
-    is_named_file = name and (message or not _APPRISE_TEXT_NAME.fullmatch(name))
+    is_named_file = name and (message or not _is_apprise_text(name, len(body)))
     text = None if is_named_file else _as_text(body, content_type)
     if text is None and params.may_be_file():
         if (size := len(msgspec.json.encode(message).decode()) - 2) > MESSAGE_CHARS_MAX:
@@ -332,6 +332,12 @@ def _text(params: NtfyParams, body: bytes, content_type: str) -> tuple[str, str]
     if not text and (attach := params.value("attach")):
         return file_sentence(linked_name(attach, params.value("filename"))), ""
     return text or EMPTY_MESSAGE, ""
+
+
+def _is_apprise_text(name: str, size: int) -> bool:
+    return bool(
+        _APPRISE_2_4_NAME.fullmatch(name) or (size >= _APPRISE_BYTES_MIN and _APPRISE_NAME.fullmatch(name))
+    )
 
 
 def _as_text(body: bytes, content_type: str) -> str | None:

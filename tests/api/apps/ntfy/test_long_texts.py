@@ -85,15 +85,19 @@ async def test_a_long_body_may_take_longer_than_a_short_one(virtual_clock):
         assert message["attachment"]["size"] == 70_001
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        "0b1c6f0e-8d5a-4c53-9f0b-2a7d1e3c4b5a.txt",  # Apprise 2.4
-        *(f"20270103100625-message.{suffix}" for suffix in ("txt", "md", "html")),
-    ],
-)
-async def test_a_long_text_from_apprise_stays_a_text(name):
-    post = f"/t?filename={name}"
+@pytest.mark.parametrize("suffix", ["txt", "md", "html"])
+async def test_a_file_with_the_name_that_apprise_gives_is_a_text_only_if_it_is_long(suffix):
+    post, text = f"/t?filename=20270103100625-message.{suffix}", "я" * 2048
+    async with live(HttpLimits(attachment_bytes_max=0)) as node:
+        assert (await ask(node, "POST", post, body=text.encode())).status == 200
+        assert json.loads((await ask(node, "GET", "/t/json?poll=1")).body)["message"] == text
+        files = ((post, b"a" * 4095), (post + "&message=look", text.encode()), (post, b"\x89PNG\0" * 1000))
+        for target, body in files:
+            assert json.loads((await ask(node, "POST", target, body=body)).body)["code"] == 40014
+
+
+async def test_a_long_text_from_apprise_stays_a_text():
+    post = "/t?filename=0b1c6f0e-8d5a-4c53-9f0b-2a7d1e3c4b5a.txt"  # Apprise 2.4
     async with live(HttpLimits(attachment_bytes_max=0)) as node:
         assert json.loads((await ask(node, "POST", post, body=b"Log\nfull")).body)["message"] == "Log\nfull"
         for target, body in ((post + "&message=look", b"a"), (post, b"\x89PNG\0")):  # these are files
