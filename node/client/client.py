@@ -57,6 +57,7 @@ class Client(BaseClient):
         ca: PEM file with the certificates to trust for https; None to trust those of the system.
         timeout_s: stop waiting for a node if it has sent nothing for this many seconds; None for the default.
             If a silent node also fails a probe, most requests go to another node after a few seconds.
+            While a node checks a large file and answers probes, `send` waits up to 1 s for each 10 MB.
         signing_key_file: a file with the key that signs posts, values, files and retractions, as `--sign`
             does. A call's own `signature` or `key_file` wins. New ids begin with the publisher's name.
     """
