@@ -1,7 +1,6 @@
 """Threads that hash and sync files, and that last as long as the process."""
 
 import os
-import threading
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from functools import cache
@@ -22,8 +21,12 @@ class Workers(Executor):
         self._pool_of = cache(lambda _pid: ThreadPoolExecutor(count, name))
 
     def submit(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
-        if threading.main_thread().is_alive():
+        try:
             return self._pool_of(os.getpid()).submit(work, *args, **kwargs)
+        except RuntimeError as error:
+            # If only the start of a thread has failed, the work is queued, and must not run twice.
+            if "cannot schedule new futures" not in str(error):
+                raise
         done = Future[T]()
         try:
             done.set_result(work(*args, **kwargs))

@@ -176,7 +176,7 @@ def test_several_threads_can_start_nodes_concurrently():
 
 
 STORE_FILES = """
-import hashlib, io, json, multiprocessing, threading, urllib.request
+import concurrent.futures, contextlib, hashlib, io, json, multiprocessing, threading, time, urllib.request
 import dayfly
 
 def store(node, name):
@@ -210,10 +210,28 @@ def after_the_main_thread():
     stored = threading.Event()
     threading.Thread(target=serve).start()
     stored.wait()
+
+def while_the_main_thread_waits_for_a_pool():
+    def serve():
+        with dayfly.run_node(multicast="off") as node:
+            try:
+                store(node, "first")
+            finally:
+                stored.set()
+            with contextlib.suppress(RuntimeError):
+                while pool.submit(int):
+                    time.sleep(0.01)
+            store(node, "later")
+
+    stored, pool = threading.Event(), concurrent.futures.ThreadPoolExecutor(1)
+    pool.submit(serve).add_done_callback(lambda done: done.result())
+    stored.wait()
 """
 
 
-@pytest.mark.parametrize("when", ["after_a_fork", "after_the_main_thread"])
+@pytest.mark.parametrize(
+    "when", ["after_a_fork", "after_the_main_thread", "while_the_main_thread_waits_for_a_pool"]
+)
 def test_a_node_stores_files_where_a_thread_pool_stops_working(when):
     command = [sys.executable, "-c", f"{STORE_FILES}\n{when}()"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=120)
