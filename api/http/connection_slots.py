@@ -116,6 +116,7 @@ class PortSlots:
 
     Attributes:
         active, subscribed, parked: the connections in that phase, by the address that they count against.
+        idle: this port's ACTIVE connections in `kept`, which can also hold thousands of subscribers.
         waiting_count: the connections that wait for a slot, in any phase.
         new_count: those among them that are NEW, and so not yet in `connections_open`.
     """
@@ -124,6 +125,7 @@ class PortSlots:
         self.limits = limits
         self.statistics = statistics
         self.kept = kept
+        self.idle: set[ConnectionSlot] = set()
         self.active = AddressCounter()
         self.subscribed = AddressCounter()
         slots_max = limits.requests_max or limits.connections_max
@@ -174,12 +176,11 @@ class PortSlots:
         """Return whether an address uses over half of its limit. Idle connections yield, so they use none."""
         excess = self.active.count(address) - self.limits.connections_per_address_max // 2
         own = Phase.ACTIVE, counted_address(address)
-        return excess > 0 and excess > sum(slot.counted == own for slot in self.kept)
+        return excess > 0 and excess > sum(slot.counted == own for slot in self.idle)
 
     def is_nearly_used_up(self) -> bool:
         """Return whether the connections that are not idle reach into the last eighth of all slots."""
-        idle = sum(slot.phase is Phase.ACTIVE for slot in self.kept)
-        return _is_near(self._taken - idle, self._slots_max)
+        return _is_near(self._taken - len(self.idle), self._slots_max)
 
     def full(self, address: str | None) -> str | None:
         """Return which limit leaves no slot for a request, as `WaitingRoom.wait` needs it."""
@@ -491,7 +492,7 @@ class ConnectionSlot:
 
     def park(self, weight: int = 1) -> None:
         """Give up the slot until the next request. Call `can_park` first."""
-        self.port.kept.pop(self, None)
+        self.withdraw()
         self._move(Phase.PARKED, self.address, weight)
 
     def announces_close(self) -> bool:
@@ -516,12 +517,15 @@ class ConnectionSlot:
         """Let newcomers take the place of this idle connection, until `withdraw`."""
         if not self.expects_request and self.phase in (Phase.ACTIVE, Phase.SUBSCRIBED):
             self.port.kept[self] = connection
+            if self.phase is Phase.ACTIVE:
+                self.port.idle.add(self)
             self.idle_since_s = idle_since_s
             self.port.waiting.released(self._own or TOTAL)
         self.expects_request = False
 
     def withdraw(self) -> None:
         self.port.kept.pop(self, None)
+        self.port.idle.discard(self)
 
     def close(self) -> None:
         """Stop counting the connection. A second call does nothing."""

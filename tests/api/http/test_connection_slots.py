@@ -85,6 +85,16 @@ async def test_a_player_keeps_its_slot_beside_the_idle_connections_of_its_addres
     assert player.phase is Phase.ACTIVE
 
 
+async def test_a_request_does_not_scan_the_idle_subscribers():
+    class Unscanned(dict):
+        __iter__ = None
+
+    port = port_with(HttpLimits(14_000, requests_max=512), kept=Unscanned())
+    await admitted(port, "192.0.2.1", 40)
+    assert port.uses_many("192.0.2.1")
+    assert not port.is_nearly_used_up()
+
+
 @pytest.mark.parametrize(("addresses", "waiting"), [(1, 32), (10, 70)])
 async def test_clients_that_can_retry_wait_in_line_only_in_spare_slots(addresses, waiting):
     port, slots = port_with(HttpLimits(80, requests_max=80)), []
@@ -130,6 +140,7 @@ class World:
         assert counts.connections_subscribed == phases[Phase.SUBSCRIBED]
         assert counts.connections_without_slot == phases[Phase.PARKED] + phases[Phase.QUEUED]
         assert all(slot.phase in (Phase.ACTIVE, Phase.SUBSCRIBED) for slot in http.kept)
+        assert http.idle == {slot for slot in http.kept if slot.phase is Phase.ACTIVE}
         direct = [slot for slot in self.slots if slot.phase is Phase.ACTIVE and not slot.is_proxy]
         by_address = Counter((slot.port, slot.address) for slot in direct)
         parked_max = max(limits.connections_max // 4 - limits.requests_max, 0)
