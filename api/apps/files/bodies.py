@@ -110,10 +110,12 @@ class Form:
         fields: the non-empty `FORM_FIELDS` so far.
     """
 
-    def __init__(self, read: Read, boundary: str, parts_max: int) -> None:
+    def __init__(self, read: Read, content_type: str, parts_max: int) -> None:
+        boundary = boundary_of(content_type)
         if not (boundary.isascii() and 0 < len(boundary) <= 200):
             raise Problem("bad-request", "the Content-Type of the form names no boundary")
         self._read = read
+        self._content_type = content_type
         self._delimiter = b"\r\n--" + boundary.encode()
         self._buffer = b"\r\n"  # the first boundary has no line break before it
         self._received = 0
@@ -157,7 +159,9 @@ class Form:
         head = decode_name(await self._text_before(_BLANK_LINE, "a part with headers"))
         self._buffer = self._buffer.removeprefix(_BLANK_LINE)
         if self._parts == 1 and (rest := _BOUNDARY_REST.match(head)):
-            self._delimiter += rest[0].rstrip().encode()
+            longer = boundary_of(self._content_type) + rest[0].rstrip()
+            if longer in self._content_type:
+                self._delimiter = b"\r\n--" + longer.encode()
         lines = [line.partition(":") for line in head.split("\r\n")]
         headers = {name.lower(): value.strip() for name, _, value in lines}
         disposition = _FOLDER_MARK.sub("/", headers.get("content-disposition", "")[:2048])

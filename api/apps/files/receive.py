@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from quart import Response, request
 
 from api.access.grant import Grant, current_grant
-from api.apps.files.bodies import Form, FormFile, Read, StreamedBody, boundary_of
+from api.apps.files.bodies import Form, FormFile, Read, StreamedBody
 from api.apps.series.values import check_name
 from api.errors import Problem, file_problem
 from api.http.body import client_address
@@ -149,7 +149,7 @@ class Receiver:
     def form_files(self, read: Read) -> FormFiles:
         if "repr-digest" in request.headers or "content-digest" in request.headers:
             raise Problem("bad-digest", "a node cannot check the hash of a form; send the file alone")
-        return FormFiles(Form(read, boundary_of(request.content_type), self._limits.form_parts_max))
+        return FormFiles(Form(read, request.content_type, self._limits.form_parts_max))
 
     async def _receive_form(self, id: str | None, read: Read) -> list[ReceivedFile]:
         files, received = self.form_files(read), list[ReceivedFile]()

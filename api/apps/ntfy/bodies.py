@@ -4,7 +4,7 @@ from typing import Final
 
 import msgspec
 
-from api.apps.files.bodies import Form, boundary_of, in_pieces
+from api.apps.files.bodies import Form, in_pieces
 from api.apps.ntfy.posting import FIELD_BY_NAME, JsonMessage, body_text, merged
 from api.errors import Problem
 from api.http.params import parse_json
@@ -63,7 +63,7 @@ def _rewrite(data: bytes) -> bytes:
 
 async def read_form(body: bytes, content_type: str) -> dict[str, str]:
     """Return the fields of a form, as `curl -F message=hi` sends it. Raises Problem."""
-    form = Form(in_pieces(body), boundary_of(content_type), FORM_FIELDS_MAX)
+    form = Form(in_pieces(body), content_type, FORM_FIELDS_MAX)
     pairs: list[tuple[str, str]] = []
     while part := await form.next_part():
         field = FIELD_BY_NAME.get(part.field.lower())

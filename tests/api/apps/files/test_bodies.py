@@ -20,7 +20,7 @@ async def files_in(*pieces: bytes) -> dict[str, bytes]:
     async def read() -> bytes:
         return next(rest, b"")
 
-    form, files = Form(read, "edge", 100), dict[str, bytes]()
+    form, files = Form(read, "multipart/form-data; boundary=edge", 100), dict[str, bytes]()
     while part := await form.next_file():
         files[part.name] = b""
         while data := await form.read():

@@ -36,8 +36,8 @@ def test_a_boundary_ends_with_its_parameter(parameters, boundary):
 @pytest.mark.parametrize("padding", [b"", b" \t"])
 async def test_the_body_shows_whether_a_comma_or_space_belongs_to_the_boundary(declared, used, padding):
     part = b"--%s%s\r\nContent-Disposition: form-data; name=a\r\n\r\n%s\r\n" % (used, padding, TEXT)
-    boundary = boundary_of(f"multipart/form-data; boundary={declared}")
-    form = Form(in_pieces(2 * part + b"--%s--" % used), boundary, parts_max=2)
+    content_type = f"multipart/form-data; boundary={declared}"
+    form = Form(in_pieces(2 * part + b"--%s--" % used), content_type, parts_max=2)
     texts = []
     while await form.next_part():
         texts.append(await form.read())
@@ -65,3 +65,9 @@ def test_a_line_of_dashes_does_not_end_a_file(node, path):
 
 def test_a_line_of_dashes_does_not_end_a_message(node):
     assert post_form(node, "/dashes", b'name="message"').json()["message"] == TEXT.decode()
+
+
+def test_text_after_the_first_boundary_is_ignored_unless_the_header_has_it_too(node):
+    body = b'--abc a remark\r\nContent-Disposition: form-data; name="message"\r\n\r\nhi\r\n--abc--'
+    answer = node.ask("POST", "/remark", body, content_type="multipart/form-data; boundary=abc")
+    assert answer.json()["message"] == "hi"
