@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from scripts.benches.machine import cpu_s
+from scripts.benches.machine import exact_cpu_s
 from scripts.benches.nodes import listens
 from tests.processes import free_port, wait_until
 
@@ -79,7 +79,8 @@ class Device:
     def cpu_s(self) -> float:
         """The work is done by a child of the process that was started."""
         lists = Path(f"/proc/{self._group}/task").glob("*/children")
-        return cpu_s(self._group) + sum(cpu_s(int(pid)) for each in lists for pid in each.read_text().split())
+        children = [int(pid) for each in lists for pid in each.read_text().split()]
+        return sum(map(exact_cpu_s, [self._group, *children]))
 
     def ask(self, method: str, path: str) -> Any:
         connection = http.client.HTTPConnection("127.0.0.1", self.api_port, timeout=TIMEOUT_S)

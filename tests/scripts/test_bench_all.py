@@ -16,7 +16,9 @@ TINY_FORMS = (
     "catchup --records=100",
     "client --posts=100",
     "commands --turns=1",
-    "day --only=memory --only=cpu --only=restart --only=slow-disk --only=large --shape=150B --records=1000",
+    "day --only=memory --only=cpu --only=restart --only=large --shape=150B --records=1000",
+    # These records must not fit into the node's memory.
+    "day --only=slow-disk --shape=10KB --records=1500",
     "definitions --checks=50",
     # A peer may wait some seconds before it writes.
     "disk-writes --warm-up=1s --round=8s",
