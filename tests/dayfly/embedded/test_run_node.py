@@ -197,34 +197,29 @@ def after_a_fork():
     child.join(60)
     child.kill()
 
-def after_the_main_thread():
-    def serve():
-        with dayfly.run_node(multicast="off") as node:
-            try:
-                store(node, "first")
-            finally:
-                stored.set()
-            threading.main_thread().join()
-            store(node, "later")
+stored = threading.Event()
 
-    stored = threading.Event()
-    threading.Thread(target=serve).start()
+def serve(wait_for_the_end):
+    with dayfly.run_node(multicast="off") as node:
+        try:
+            store(node, "first")
+        finally:
+            stored.set()
+        wait_for_the_end()
+        store(node, "later")
+
+def after_the_main_thread():
+    threading.Thread(target=serve, args=[threading.main_thread().join]).start()
     stored.wait()
 
 def while_the_main_thread_waits_for_a_pool():
-    def serve():
-        with dayfly.run_node(multicast="off") as node:
-            try:
-                store(node, "first")
-            finally:
-                stored.set()
-            with contextlib.suppress(RuntimeError):
-                while pool.submit(int):
-                    time.sleep(0.01)
-            store(node, "later")
+    def wait_until_refused():
+        with contextlib.suppress(RuntimeError):
+            while pool.submit(int):
+                time.sleep(0.01)
 
-    stored, pool = threading.Event(), concurrent.futures.ThreadPoolExecutor(1)
-    pool.submit(serve).add_done_callback(lambda done: done.result())
+    pool = concurrent.futures.ThreadPoolExecutor(1)
+    pool.submit(serve, wait_until_refused).add_done_callback(lambda done: done.result())
     stored.wait()
 """
 
