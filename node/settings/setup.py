@@ -95,9 +95,7 @@ def check_setup(*, force: bool = False) -> Path:
     except RuntimeError:
         raise SetupError("this user has no home folder; set HOME") from None
     if in_image() and not os.environ.get("XDG_CONFIG_HOME") and not _is_writable(file):
-        raise SetupError(
-            f"this container has no folder that keeps settings, and nothing was changed\n{USE_VOLUME}"
-        )
+        raise SetupError(f"this container has no folder for settings, and nothing was changed\n{USE_VOLUME}")
     return file
 
 
@@ -150,6 +148,15 @@ def _is_own_cluster(keys: Sequence[ClusterKey]) -> bool:
     return any(key in own for key in keys)
 
 
+def _volume_settings(keys: Sequence[ClusterKey], *, force: bool) -> dict[str, Value]:
+    """Return the settings that the image fixes. Raises SetupError if its records would change clusters."""
+    if (data_dir := image_data_dir()) is None:
+        return {}
+    if force and keeps_records() and not _is_own_cluster(keys):
+        raise SetupError(f"{data_dir} holds a node's data, and nothing was changed\n{_NEW_VOLUME}")
+    return {"data_dir": str(data_dir)}
+
+
 def write_setup(
     keys: Sequence[ClusterKey],
     settings: Mapping[str, Value],
@@ -168,10 +175,7 @@ def write_setup(
         hosts: names for clients, besides the machine's own.
     """
     file = check_setup(force=force)
-    if force and keeps_records() and not _is_own_cluster(keys):
-        raise SetupError(f"{image_data_dir()} holds a node's data, and nothing was changed\n{_NEW_VOLUME}")
-    if (fixed := image_data_dir()) is not None:
-        settings = {"data_dir": str(fixed), **settings}
+    settings = {**_volume_settings(keys, force=force), **settings}
     with _changing(file.parent), ExitStack() as undo:
         check_setup(force=force)  # again, under the lock
         folder, data_dir = _unused(file.parent / "keys"), _unused(data_folder() / "node")
