@@ -29,8 +29,9 @@ DEAD_PROXY = {"http_proxy": NOWHERE, "https_proxy": NOWHERE, "all_proxy": NOWHER
 def set_up(folder: Path, version: str) -> Path:
     """Copy the checkout to `folder`, and let `scripts/test` install its packages for this Python."""
     need(python := TOOLS / "pythons" / version / "bin" / "python")
-    left_out = shutil.ignore_patterns(".git", ".venv", ".*_cache", "__pycache__", "dayfly.toml")
+    left_out = shutil.ignore_patterns(".git", ".venv", ".*_cache", "__pycache__")
     shutil.copytree(ROOT, folder, ignore=left_out, dirs_exist_ok=True)
+    (folder / "dayfly.toml").unlink(missing_ok=True)  # A developer's own settings are not in a fresh clone.
     run_tests(folder, "--version", PYTHON=str(python))
     return folder
 
