@@ -30,9 +30,10 @@ FORM_TEXT_BYTES_MAX: Final = 64 * 1024
 # else.
 FORM_FIELDS: Final = ("encode", *accepted_in(Place.UPLOAD))
 
-_BARE_BOUNDARY = re.compile(r';\s*boundary=([^\s;,"]+)', re.IGNORECASE)
-# Without quotes, a comma or a space may end a boundary or belong to it. The form's first line shows which.
-_BOUNDARY_REST = re.compile(r"[ ,][ -~]{0,200}")
+# Without quotes, a space or other punctuation, such as a comma, may end a boundary or belong to it. The
+# form's first line shows which.
+_BARE_BOUNDARY = re.compile(r';\s*boundary=([^\s;,"][\w!#$%&\'*+.^`|~=/-]*)', re.IGNORECASE)
+_BOUNDARY_REST = re.compile(r"[ -~]{1,200}")
 _BLANK_LINE = b"\r\n\r\n"
 # Browsers and curl send a backslash as it is, Go and older curl double it. Werkzeug would drop a single one.
 _FOLDER_MARK = re.compile(r'\\\\|\\(?!")')

@@ -11,7 +11,7 @@ TEXT = b"Report\r\n------------\r\nall well"
     ("parameters", "boundary"),
     [
         ("boundary====1798972221567===", "===1798972221567==="),
-        ("charset=utf-8;Boundary=a/b=:?; x=y", "a/b=:?"),
+        ("charset=utf-8;Boundary=a/b=; x=y", "a/b="),
         ('boundary="a b;="', "a b;="),
         ("boundary=a, multipart/form-data", "a"),
         ("xboundary=a", ""),
@@ -31,10 +31,14 @@ def test_a_boundary_ends_with_its_parameter(parameters, boundary):
         ("---- Part, 1", b"---- Part, 1"),
         ("a,charset=utf-8", b"a"),
         ("a, multipart/form-data", b"a"),
+        ("----:(1)?", b"----:(1)?"),
+        ("(1)", b"(1)"),
+        ("a:charset=utf-8", b"a"),
+        ("a\\r\\n", b"a"),
     ],
 )
 @pytest.mark.parametrize("padding", [b"", b" \t"])
-async def test_the_body_shows_whether_a_comma_or_space_belongs_to_the_boundary(declared, used, padding):
+async def test_the_body_shows_whether_punctuation_belongs_to_the_boundary(declared, used, padding):
     part = b"--%s%s\r\nContent-Disposition: form-data; name=a\r\n\r\n%s\r\n" % (used, padding, TEXT)
     content_type = f"multipart/form-data; boundary={declared}"
     form = Form(in_pieces(2 * part + b"--%s--" % used), content_type, parts_max=2)
