@@ -309,12 +309,15 @@ def own_hosts(config: Config) -> list[str]:
     ips = [ip.ip for adapter in ifaddr.get_adapters() for ip in adapter.ips]
     # No URL can name a link-local IPv6 address, which has a scope.
     addresses = [ip if isinstance(ip, str) else ip[0] for ip in ips if isinstance(ip, str) or not ip[2]]
-    return [*host_names(socket.gethostname()), *sorted(config.http_host | variable_hosts()), *addresses]
+    return [*host_names(socket.gethostname()), *sorted(config.http_host | _variable_hosts()), *addresses]
 
 
-def variable_hosts() -> frozenset[str]:
-    """Return the names in DAYFLY_HTTP_HOST, which wins over the settings file. Raises ConfigError."""
-    return frozenset(read_setting(gather({}, os.environ, Path(os.devnull)), "http_host"))
+def _variable_hosts() -> frozenset[str]:
+    """Return the names in DAYFLY_HTTP_HOST, which wins over the settings file."""
+    try:
+        return frozenset(read_setting(gather({}, os.environ, Path(os.devnull)), "http_host"))
+    except ConfigError:  # The node reports that at its start, unless a flag overrules the variable.
+        return frozenset()
 
 
 def shared_hosts(config: Config, name: str = "") -> list[str]:

@@ -101,6 +101,13 @@ def test_the_certificate_has_the_host_names_of_the_compose_file(volume, monkeypa
         assert name in valid_hosts(x509.load_pem_x509_certificate(Path(settings()["http_cert"]).read_bytes()))
 
 
+def test_a_wrong_host_name_in_the_variable_stops_no_set_up(volume, monkeypatch):
+    monkeypatch.setenv("DAYFLY_HTTP_HOST", "nas.lan:8080")
+    code, output = run("init")
+    assert (code, "Variables:   DAYFLY_HTTP_HOST" in output) == (0, True)
+    assert run("init", "--certificate")[0] == 0
+
+
 def test_force_takes_no_records_into_another_cluster(volume):
     (volume / JOURNAL_NAME).touch()
     assert "with the earlier node's records" in run("init")[1]

@@ -81,7 +81,7 @@ def _take_key(invitation: Invitation, wanted: str) -> None:
 
 
 def _set_up(invitation: Invitation, own: dict[str, str], *, force: bool) -> None:
-    from node.settings.setup import SetupError, check_setup, image_data_dir, variable_hosts, write_setup
+    from node.settings.setup import SetupError, check_setup, image_data_dir, write_setup
     from node.settings.sources import ConfigError
     from storage import PEERS_NAME, write_peers
 
@@ -91,7 +91,6 @@ def _set_up(invitation: Invitation, own: dict[str, str], *, force: bool) -> None
         end(f"{error}\nThe invitation is not used up.", EXIT_REFUSED)
     for folder in folders:
         _check_writable(folder)
-    variable_hosts()  # A wrong name must not cost the invitation.
     welcome, address = _fetch(invitation, own.get("name") or socket.gethostname())
     shared = {key: text for key, text in welcome.settings.items() if key in SHARED_SETTINGS}
     files = {"validator_key_file": welcome.signing_keys.encode()} if welcome.signing_keys else {}
