@@ -144,7 +144,7 @@ class PortSlots:
         return counts.connections_open - counts.connections_subscribed - counts.connections_without_slot
 
     @property
-    def _slots_max(self) -> int:
+    def slots_max(self) -> int:
         left = self.limits.connections_max - self.statistics.connections_subscribed
         return min(left, self.limits.requests_max or left)
 
@@ -165,7 +165,7 @@ class PortSlots:
         where each request holds its slot for long. The other half serves everybody else.
         """
         limits = self.limits
-        if not address or (limits.requests_max and not is_at(self._taken, self._slots_max // 2)):
+        if not address or (limits.requests_max and not is_at(self._taken, self.slots_max // 2)):
             return False
         return is_at(self.active.count(address), limits.connections_per_address_max)
 
@@ -180,7 +180,7 @@ class PortSlots:
 
     def is_nearly_used_up(self) -> bool:
         """Return whether the connections that are not idle reach into the last eighth of all slots."""
-        return _is_near(self._taken - len(self.idle), self._slots_max)
+        return _is_near(self._taken - len(self.idle), self.slots_max)
 
     def full(self, address: str | None) -> str | None:
         """Return which limit leaves no slot for a request, as `WaitingRoom.wait` needs it."""
@@ -195,7 +195,7 @@ class PortSlots:
 
     def admits(self, address: str | None) -> bool:
         """Return whether a NEW connection can have a slot now."""
-        return self._taken < self._slots_max and not self.has_its_share(address)
+        return self._taken < self.slots_max and not self.has_its_share(address)
 
     def is_crowded(self, address: str | None, *, was_kept: bool) -> bool:
         """Return whether an answer should end its connection, with `Connection: close`.
@@ -211,7 +211,7 @@ class PortSlots:
         if self.has_its_share(address, is_at):
             return True
         may_stay = was_kept and address is not None
-        return is_at(self._taken, self._slots_max) and (not may_stay or self._is_pool(address))
+        return is_at(self._taken, self.slots_max) and (not may_stay or self._is_pool(address))
 
     def make_room(self, address: str | None, may_yield: Callable[["ConnectionSlot"], bool]) -> str | None:
         """Free a slot for `address` if it has none, and return what `full` then does.
@@ -224,7 +224,7 @@ class PortSlots:
             self._take(address, lambda slot: slot.counted == own and slot.port is self, may_yield)
         elif self.full(None) is not None:
             self._take(address, lambda slot: slot.phase is Phase.ACTIVE, may_yield)
-        elif self._taken >= self._slots_max:
+        elif self._taken >= self.slots_max:
             self._take(address, lambda slot: True, may_yield)
         return self.full(address)
 
@@ -468,15 +468,22 @@ class ConnectionSlot:
         if has_room and port.subscribed.count(client) < per_address_max:
             self._move(Phase.SUBSCRIBED, client)
 
-    def begin_transfer(self, *, has_body: bool = False) -> None:
-        """Park the connection for a download or broadcast, which have limits of their own.
+    def begin_transfer(self, *, has_body: bool = False) -> float:
+        """Park the connection for a download or broadcast, and return how many seconds that may wait in line.
 
-        This serves the other requests from a NAT with many viewers, so it begins when the address
-        `uses_many`. Below that a player keeps its slot, which a flood could take between two segments.
+        Transfers have limits of their own. Parking serves the other requests from a NAT with many viewers, so
+        it begins when the address `uses_many`. Below that a player keeps its slot, which a flood could take
+        between two segments.
+
+        If a transfer has found a slot only because others are parked, it also gets the time that it could
+        have waited for one. That serves the tail of a crowd that never retries.
         """
-        weight = BODY_WEIGHT if has_body else 1
-        if self.can_park(weight) and self.port.uses_many(self.address or self.peer):
+        port, address, weight = self.port, self.address or self.peer, BODY_WEIGHT if has_body else 1
+        parked = port.parked.count(address) // weight
+        was_spared = parked > 0 and parked + port.active.count(address) > port.slots_max // 2
+        if self.can_park(weight) and port.uses_many(address):
             self.park(weight)
+        return port.limits.upload_wait_s + (port.limits.head_timeout_s if was_spared else 0)
 
     def may_wait_in_line(self) -> bool:
         """Return False if the request has asked to wait, but would do so in a slot that others need.

@@ -89,14 +89,15 @@ class ResponseReservation:
             await self.wait_for_room()
             return
         self.resize(0)
-        with self.waiting() as wait_s, trio.move_on_after(wait_s):
+        limit_s = CURRENT_SLOT.get().state.limits.upload_wait_s
+        with self.waiting(limit_s) as wait_s, trio.move_on_after(wait_s):
             if wait_s > 0:
                 await self.wait_for_room()
                 return
         raise no_room()
 
     @contextmanager
-    def waiting(self) -> Generator[float]:
+    def waiting(self, limit_s: float) -> Generator[float]:
         """Yield how many seconds the reader may still wait before it is refused, and count it meanwhile.
 
         A reader that waits in a slot counts like one that reads slowly. A client that can fail over waits
@@ -108,8 +109,7 @@ class ResponseReservation:
         if readers.refusal(self.address, count) or not slot.may_wait_in_line():
             yield 0
             return
-        wait_s = min(slot.wait_max_s, slot.state.limits.upload_wait_s)
-        self._wait_end_s = min(self._wait_end_s, now_s + wait_s)
+        self._wait_end_s = min(self._wait_end_s, now_s + min(slot.wait_max_s, limit_s))
         with readers.hold(self.address, count):
             yield max(self._wait_end_s - now_s, 0)
 

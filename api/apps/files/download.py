@@ -120,9 +120,9 @@ class Downloads:
             part = requested_range(sent.get("range"), sent.get("if-range"), headers["etag"], size)
         start, stop = (0, size) if part is None else (part.start, part.stop)
         if request.method == "GET":
-            CURRENT_SLOT.get().begin_transfer()
+            limit_s = CURRENT_SLOT.get().begin_transfer()
             reservation = current_reservation()
-            with reservation.waiting() as wait_s:
+            with reservation.waiting(limit_s) as wait_s:
                 await self._slots.wait(address, wait_s if may_wait else 0)
             reservation.held.enter_context(self._slots.one(address))
             if elsewhere := await self.wait_for_byte(file, start, own_path):

@@ -27,7 +27,6 @@ from api.apps.files.routes import FORM_BODY, VERSION
 from api.apps.legacy.broadcast import Broadcast
 from api.errors import Problem
 from api.http.body import client_address
-from api.http.exchange import Exchange
 from api.http.reply import json_response
 from api.http.slots import Slots
 from api.http.state import CURRENT_SLOT
@@ -127,8 +126,8 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
 async def _broadcast_form(receiver: Receiver, broadcasts: Slots) -> Response:
     _require_form()
     address = client_address(request.scope)
-    CURRENT_SLOT.get().begin_transfer(has_body=True)
-    await broadcasts.wait(address, Exchange.of(request.scope).state.limits.upload_wait_s)
+    wait_s = CURRENT_SLOT.get().begin_transfer(has_body=True)
+    await broadcasts.wait(address, wait_s)
     with broadcasts.one(address):
         return await Broadcast(receiver).answer()
 

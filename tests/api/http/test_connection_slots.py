@@ -85,6 +85,15 @@ async def test_a_player_keeps_its_slot_beside_the_idle_connections_of_its_addres
     assert player.phase is Phase.ACTIVE
 
 
+@pytest.mark.parametrize("has_body", [False, True])
+async def test_the_tail_of_a_crowd_of_transfers_may_wait_as_long_as_without_parking(has_body):
+    port, waits_s = port_with(HttpLimits(14_000, requests_max=512)), []
+    for _ in range(300):
+        [slot] = await admitted(port, "192.0.2.1", 1)
+        waits_s.append(slot.begin_transfer(has_body=has_body))
+    assert waits_s == [20] * 256 + [30] * 44
+
+
 async def test_a_request_does_not_scan_the_idle_subscribers():
     class Unscanned(dict):
         __iter__ = None
