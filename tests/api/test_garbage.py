@@ -7,6 +7,7 @@ would keep its buffers and its TLS state for hours.
 import gc
 import socket
 import ssl
+import sys
 from collections import Counter
 from functools import partial
 from types import CellType, FunctionType
@@ -23,6 +24,11 @@ from node.core import Core
 from tests.api.live import handshake, live, post
 from tests.api.rawhttp import eventually, frame
 from tests.certificates import make_certificate
+
+# Any exception that passes a `@contextmanager` then forms a cycle, also within trio.
+pytestmark = pytest.mark.xfail(
+    sys.version_info[:2] == (3, 12), reason="Python 3.12 links a finished generator's frame to its caller"
+)
 
 # Werkzeug's router makes a recursive closure for each request. It holds nothing of the connection, and is
 # garbage while it is still in the youngest generation.
