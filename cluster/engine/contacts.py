@@ -45,8 +45,8 @@ class Contact(Struct, frozen=True, gc=False):
             registry is. A comparison with a peer that only lacks this node's records does not count.
         sync_age_s: see `Peer.sync_age_s`.
         can_agree: neither store is full, and pings compare records.
-        is_crowded_out: its pushes arrive late, and the two have neither agreed nor compared since the link
-            came up. Only a comparison finds what it took before, and waits behind them.
+        is_crowded_out: its pushes arrive late, and may hold up records that come only on request: those that
+            it has announced, and until the two have agreed or compared, those from before the link came up.
         urgent_ms: while its urgent pushes arrive late, the time stamp of the last one. A link keeps their
             order, so only newer urgent records may still wait in its outbox.
     """
@@ -168,9 +168,7 @@ class ContactLog:
                 or node in self._registries_awaited,
                 sync_age_s=peer.sync_age_s(now.s),
                 can_agree=not reconciliation.cannot_agree(node) and reconciliation.has_window(peer),
-                is_crowded_out=(
-                    peer.hello.records > 0 and self._checked_s(node, peer) == -inf and _pushes_late(peer, now)
-                ),
+                is_crowded_out=self._may_hold_unpushed(node, peer) and _pushes_late(peer, now),
                 urgent_ms=peer.urgent_ms if _is_late(peer, peer.urgent_s, peer.urgent_ms, now) else None,
             )
             for node, peer in self._membership.peers.items()
@@ -200,6 +198,12 @@ class ContactLog:
             and self._reconciliation.is_trailing(node)
             and not _pushes_late(peer, now)
         )
+
+    def _may_hold_unpushed(self, node: bytes, peer: Peer) -> bool:
+        """Return whether the peer may hold records that this node lacks, and that nobody pushes."""
+        checked_s = self._checked_s(node, peer)
+        is_unchecked = checked_s < peer.ignored_s or (checked_s == -inf and peer.hello.records > 0)
+        return is_unchecked or self._reconciliation.owes_records(node)
 
     def _checked_s(self, node: bytes, peer: Peer) -> float:
         """Return when the two last agreed or compared on this link; -inf if never."""

@@ -503,6 +503,8 @@ class Engine:
                 # Without an origin, these are what a peer's session found. The pages bring them anyway.
                 if message.origin or not self._reconciliation.pages_cover(peer, now):
                     self._dissemination.ihave(peer, message, now)
+                else:
+                    self.membership.peers[peer].ignored_s = now.s
                 return []
             case m.Gone():
                 return self._reconciliation.gone(peer, split_digests(message.digests), now)

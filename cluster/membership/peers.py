@@ -99,6 +99,7 @@ class Peer:
     pushed_ms: int = 0  # the time stamp of that record
     urgent_s: float = -inf  # when the peer last pushed an urgent record
     urgent_ms: int = 0  # the time stamp of that record
+    ignored_s: float = -inf  # when we last ignored its announcement, because a copy was running
     # Its first sample is the kernel's, so that a busy peer on the LAN is not taken for a far one.
     least_rtt_s: float = 0.0
     # The quickest answer of the peer itself. The kernel sees only the way to a proxy or a tunnel.

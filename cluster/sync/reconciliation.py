@@ -164,7 +164,10 @@ class Reconciliation:
     def is_trailing(self, peer: bytes) -> bool:
         """Whether the peer holds clearly fewer records, and this node awaits none that it may have."""
         lacks = len(self._holdings) - self._peers[peer].records
-        return lacks >= TRAILING_RECORDS and not (peer in self._pull.asked_peers or self._awaits_found)
+        return lacks >= TRAILING_RECORDS and not (self.owes_records(peer) or self._awaits_found)
+
+    def owes_records(self, peer: bytes) -> bool:
+        return peer in self._pull.asked_peers
 
     @property
     def _awaits_found(self) -> bool:

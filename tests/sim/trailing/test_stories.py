@@ -1,6 +1,7 @@
 """A machine that only lacks records holds up no alarm, and one that may have the report does."""
 
 from functools import partial
+from itertools import product
 
 import pytest
 
@@ -209,4 +210,54 @@ def test_an_alarm_waits_for_a_report_that_the_trailing_machine_has_only_announce
     house.run(8)
     assert not house.has_report("hub", "job")
     house.run(60)
+    assert house.alarms("job") == []
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("thin", "posters"),
+    [
+        pytest.param((64, 0.7, 10), ("hub", "pi"), id="the hub requests it"),
+        pytest.param((64, 0.15, 1), ("pi",), id="the hub copies pages"),
+    ],
+)
+def test_an_alarm_waits_while_ordinary_records_crowd_out_an_announced_report(thin, posters):
+    """`pi` has fetched the report from the till, so it does not push it, and it overtakes nothing."""
+    house = Trailing(thin, has_till=True, seed=2)
+    house.stop(house["nas"], "leave")
+    due_s = house.begin_check("job", "plan")
+    house.run_to(due_s - 70)
+    for second, name in product(range(100), posters):
+        house.world.at(house.world.now_s + second, partial(house.burst, house[name], 28))
+    house.run(10)
+    house.cut(house["till"])
+    house.run(33)
+    house.take_report("till", "job")
+    house.stop(till := house["till"], "kill")
+    house.run_to(due_s - 10)
+    house.heal()
+    house.start(till.machine)
+    house.run_to(due_s)
+    assert (house.has_report("pi", "job"), house.has_report("hub", "job")) == (True, False)
+    house.world.run_until(lambda: house.has_report("hub", "job"), 100, every_s=1)
+    assert house.alarms("job") == []
+
+
+@pytest.mark.heavy
+def test_an_alarm_waits_for_a_requested_report_whose_origin_has_lost_power():
+    """Only the hub has got the push. The comparison for the earlier check is given up before its answer."""
+    house = Trailing((64, 0.7, 10), seed=2)
+    house.begin_check("dead")
+    house.run(50)
+    due_s = house.begin_check("job", "plan")
+    house.run_to(due_s - 70)
+    for second, name in product(range(100), ("hub", "pi")):
+        house.world.at(house.world.now_s + second, partial(house.burst, house[name], 28))
+    house.run_to(due_s - 8)
+    house.take_report("nas", "job")
+    house.run(0.05)
+    house.stop(house["nas"], "power")
+    house.run_to(due_s + 30)
+    assert (house.has_report("hub", "job"), house.has_report("pi", "job")) == (True, False)
+    assert house.world.run_until(lambda: house.has_report("pi", "job"), 70, every_s=1)
     assert house.alarms("job") == []

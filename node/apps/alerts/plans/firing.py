@@ -91,7 +91,7 @@ def agrees(peer: Contact, now: Now, waiting_since_s: float) -> bool:
 
     A pong alone does not show that, because it overtakes queued records. But its fingerprint then differs
     from this node's, and the node waits for a comparison, or for `DIFFERENCE_S_MAX`. That limit does not
-    hold while a backlog crowds out the first comparison of a link, which is given up after a minute.
+    hold while a backlog crowds out records that nobody pushes: a comparison is given up after a minute.
     """
     if peer.in_sync or peer.compared_s >= waiting_since_s:
         return True
