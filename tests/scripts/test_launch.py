@@ -60,6 +60,7 @@ def test_launch_works_from_any_folder() -> None:
     assert "--http-port" in ended.stdout
 
 
+@pytest.mark.usefixtures("package_index")
 def test_dayfly_works_by_a_link_and_is_set_up_once(tmp_path: Path) -> None:
     """The script works through a symbolic link, and the second run installs nothing."""
     (tmp_path / "dayfly").symlink_to(ROOT / "scripts" / "dayfly")
