@@ -18,7 +18,7 @@ from scripts.benches.nodes import Client, raw_of
 from scripts.benches.report import Case, Figures, Step, percentile
 from tests.clips import H264, Kind, make, numbered, script
 from tests.files import put, wait_state
-from tests.processes import cluster, wait_until
+from tests.processes import NodeProcess, cluster, wait_until
 from tests.videos import job_events, sleeper, wait_video
 
 WORK_S = 4.0
@@ -75,9 +75,19 @@ def measure_backlog(film: bytes, videos: int, step: Step) -> Figures:
             step("encoding", number / videos)
             wait_video(node, f"{number}.mp4")
         took_s, used_s = time.monotonic() - began_s, cpu_s(node.pid, children=True) - before_s
-        if (encoded := job_events(node).count("encoded a video")) != videos:
+        if (encoded := _logged_jobs([node], videos).count("encoded a video")) != videos:
             raise AssertionError(f"the node encoded {encoded} of {videos} videos")
     return {"all_s": took_s, "cpu_s": used_s}
+
+
+def _logged_jobs(nodes: list[NodeProcess], videos: int) -> list[str]:
+    """Return the events of all jobs. A node logs the end of a job only after its video is ready."""
+
+    def events() -> list[str]:
+        return [event for node in nodes for event in job_events(node)]
+
+    wait_until(lambda: events().count("encoded a video") >= videos, f"{videos} videos are logged as encoded")
+    return events()
 
 
 def measure_sharing(videos: int, step: Step) -> Figures:
@@ -93,7 +103,7 @@ def measure_sharing(videos: int, step: Step) -> Figures:
                 step(f"{count} nodes", number / videos)
                 wait_video(nodes[0], f"{number}.mp4")
             took_s.append(time.monotonic() - began_s)
-            events = [event for node in nodes for event in job_events(node)]
+            events = _logged_jobs(nodes, videos)
     return {
         "one_node_s": took_s[0],
         "three_nodes_s": took_s[1],
