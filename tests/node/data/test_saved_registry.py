@@ -34,6 +34,11 @@ def test_the_first_formats_open_whole(folder):
     assert read_value(absence, Absence) == Absence("cellar", 5, unseen=True, due_at=7, text="cellar is down")
 
 
+def test_an_absence_that_a_wrong_clock_has_dated_opens_whole():
+    value = b'{"name":"pi","since":5,"unseen":false,"due_at":7,"text":"pi is down","follows":[9]}'
+    assert read_value(RegistryEntry("absence/" + "c" * 16, 6, value), Absence).follows == (9,)
+
+
 def test_a_rotation_over_restarts_keeps_all(folder):
     for keys in ("one two", "two one", "two"):
         assert start(folder, keys) == REGISTRY

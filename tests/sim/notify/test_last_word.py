@@ -41,6 +41,8 @@ def _poll_rarely(monkeypatch):
         pytest.param(348, marks=pytest.mark.heavy, id="ahead"),
         # A request arrives after its node has died, and its only disk was replaced.
         pytest.param(406, marks=pytest.mark.heavy, id="unknowable"),
+        # A clock that is behind dates a machine's death before the destination was added.
+        pytest.param(1_300_000_033, marks=pytest.mark.heavy, id="misdated"),
     ],
 )
 def test_the_last_word_agrees_with_the_status(seed):
@@ -426,3 +428,41 @@ def test_a_clock_that_is_ahead_neither_shows_nor_ends_a_lateness_that_cannot_rin
     house.run(50)
     assert fast.state("poll") == "late"
     assert house.phone() == ["poll has not reported for 20 s"]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_death_that_a_slow_clock_has_dated_before_the_destination_is_sent(restarts):
+    house, nas, pi = house_with("weekly")
+    house.run(5)
+    house.receiver.is_unreachable = True
+    house.world.steps_ms.update({machine.address: -2 * DAY_S * 1000 for machine in house.machines})
+    if restarts:
+        nas, pi = house.blackout(0)
+    house.run(20)
+    house.stop(pi, "power")
+    house.run(30)
+    house.world.steps_ms[nas.address] = 0
+    if restarts:
+        house.stop(nas, "power")
+        house.start(nas.machine)
+    house.run(5)
+    house.receiver.is_unreachable = False
+    house.run(120)
+    assert [text.partition(" (")[0] for text in house.phone()] == ["pi is down, or nas is cut off"]
+
+
+@pytest.mark.parametrize("clock_step_s", [0, -3_600])
+def test_a_new_destination_hears_neither_of_an_earlier_death_nor_of_its_end(clock_step_s):
+    house, _, pi = house_with("weekly")
+    house.world.steps_ms.update({machine.address: clock_step_s * 1000 for machine in house.machines})
+    house.run(20)
+    house.stop(pi, "power")
+    house.run(30)
+    house.add_rule("chat")
+    house.run(60)
+    house.start(pi.machine)
+    house.run(30)
+    down, back = house.phone()
+    assert down == "pi is down, or nas is cut off"
+    assert back.startswith("pi is back")
+    assert house.phone("chat") == []

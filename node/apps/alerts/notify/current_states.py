@@ -82,6 +82,7 @@ class CurrentState(NamedTuple):
         posted_ms: the time stamp of its latest notice.
         is_pending: a notice is about to be posted, so the state is not to be told yet.
         is_gone: the check was retracted or the machine forgotten, or the name has never been either.
+        follows: the creation times of rules that are older than the alert, although `posted_ms` is earlier.
     """
 
     state: State
@@ -92,6 +93,7 @@ class CurrentState(NamedTuple):
     is_paused: bool = False
     is_pending: bool = False
     is_gone: bool = False
+    follows: tuple[int, ...] = ()
 
 
 def is_about_health(name: str) -> bool:
@@ -212,6 +214,7 @@ class CurrentStates:
                 absence.due_at,
                 is_paused=bool(self._context.checks.pauses.until(name, wall_ms)),
                 is_pending=id in reached,  # It will say that it is back.
+                follows=absence.follows,
             )
             yield name, current
 

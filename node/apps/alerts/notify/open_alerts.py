@@ -137,7 +137,7 @@ class OpenAlerts:
         if current.state == "ill" or current.posted_ms >= created or is_from_the_future(created, now.wall_ms):
             return False
         status = self._context.checks.status(name, now.wall_ms)
-        if status is not None and status.fault:
+        if created in current.follows or (status is not None and status.fault):
             return False  # A wrong clock may have dated the alert.
         # If runs are later than the newest report, its clock may have been behind, and the alert be new.
         return not self._context.checks.reports.history(name).later
