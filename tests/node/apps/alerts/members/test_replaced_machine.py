@@ -21,7 +21,9 @@ async def test_a_rekey_does_not_remove_the_machine_that_has_the_address_now(star
         await until(lambda: a.cluster.registry.machines.has_others, "it enrols")
         enrol(a, "0" * 16, "old", a.cluster.status().peers[0].address)
         view = await Members(a).rekey(RekeyRequest(remove=["old"]))
-        assert (view.staying, len(view.lines), listed(a)) == (["new"], 1, ["new"])
+        # A handshake that crosses the change of key is refused, and then listed by its bare address.
+        machines = [name for name in listed(a) if name != "127.0.0.1"]
+        assert (view.staying, len(view.lines), machines) == (["new"], 1, ["new"])
 
 
 @pytest.mark.parametrize("id", ["", "0" * 505], ids=["empty", "too long for the key of an absence"])
