@@ -1,1 +1,1 @@
-VERSION = "0.14.0"
+VERSION = "0.15.0.dev0"

@@ -24,7 +24,19 @@ with Client(sys.argv[1]).watch(since="all", resume=resume) as watch:
 
 @pytest.mark.parametrize(
     "release",
-    ["0.1.0", "0.2.0.dev0", "0.2.0", "0.4.0.dev0", "0.9.0", "0.10.0", "0.11.0", "0.12.0", None, "0.5.0.dev0"],
+    [
+        "0.1.0",
+        "0.2.0.dev0",
+        "0.2.0",
+        "0.4.0.dev0",
+        "0.9.0",
+        "0.10.0",
+        "0.11.0",
+        "0.12.0",
+        "0.13.0",
+        None,
+        "0.5.0.dev0",
+    ],
 )
 def test_an_earlier_node_serves_both_kinds_of_watch(release, tmp_path):
     with cluster() as c:
