@@ -53,8 +53,8 @@ def one_entry(patch):
 def absence_never_written_anew(patch):
     init = Monitor.__init__
 
-    def init_without_limit(self, table, machines, admission, ttl_ms, *others):
-        init(self, table, machines, admission, 2**62, *others)
+    def init_without_limit(self, table, machines, admission, ttl_ms):
+        init(self, table, machines, admission, 2**62)
 
     patch.setattr(monitor, "STALE_MS", 2**62)
     patch.setattr(Monitor, "__init__", init_without_limit)

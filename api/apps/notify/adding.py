@@ -97,7 +97,7 @@ async def add_rule(node: Node, name: str, new: NewRule) -> AddedRuleView:
         found.append("no disk has saved the destination, so it ends with the last node; use --data-dir")
     view = rule_view(node, key, rule)
     away = away_among(node, done.unconfirmed)
-    in_trouble = node.forwarder.states.count_for(rule, node.wall_ms()) if is_new else 0
+    in_trouble = len(node.forwarder.states.open_for(rule, node.wall_ms())) if is_new else 0
     return AddedRuleView(
         rule=view,
         new=is_new,

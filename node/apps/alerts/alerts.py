@@ -107,7 +107,7 @@ class Alerts:
             expired=env.expired_plans,
         )
         self.plans = Planner(self.scheduler, store, admission, values, env.wall_ms)
-        self.monitor = Monitor(table, env.machines, admission, env.ttl_ms, self._destination_times)
+        self.monitor = Monitor(table, env.machines, admission, env.ttl_ms)
         self.health = Health(
             node_id=env.node_id,
             name=env.name,
@@ -141,9 +141,6 @@ class Alerts:
         )
         self.forwarder = Forwarder(context, env.url_error, env.last_expired)
         env.listen_to_registry(self.scheduler.tracker.on_entries, "alerts")
-
-    def _destination_times(self) -> list[int]:
-        return [sender.rule.created for sender in self.forwarder.senders.values()]
 
     async def run(self, runtime: Runtime) -> None:
         """Run the scheduler, the forwarder and the monitor. Their tasks end with the runtime."""

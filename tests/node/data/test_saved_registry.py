@@ -34,9 +34,10 @@ def test_the_first_formats_open_whole(folder):
     assert read_value(absence, Absence) == Absence("cellar", 5, unseen=True, due_at=7, text="cellar is down")
 
 
-def test_an_absence_that_a_wrong_clock_has_dated_opens_whole():
+def test_an_absence_with_the_field_follows_of_release_0_14_opens():
     value = b'{"name":"pi","since":5,"unseen":false,"due_at":7,"text":"pi is down","follows":[9]}'
-    assert read_value(RegistryEntry("absence/" + "c" * 16, 6, value), Absence).follows == (9,)
+    absence = read_value(RegistryEntry("absence/" + "c" * 16, 6, value), Absence)
+    assert absence == Absence("pi", 5, unseen=False, due_at=7, text="pi is down")
 
 
 def test_a_rotation_over_restarts_keeps_all(folder):

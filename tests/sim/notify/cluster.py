@@ -14,7 +14,10 @@ NTFY, WEBHOOK = "ntfy+https://ntfy.example/topic", "https://hook.example/"
 
 
 class NotifyCluster(CheckCluster):
-    """It starts with the rule `phone`. `laptops` and the keys of `limits` are numbers of machines."""
+    """It starts with the rule `phone`, unless `url` is None.
+
+    `laptops` and the keys of `limits` are numbers of machines.
+    """
 
     forwarding_type = NotifyHost
 
@@ -22,7 +25,8 @@ class NotifyCluster(CheckCluster):
         self.receiver, self.posts = Receiver(), []
         self._laptops, self._limits = laptops, limits or {}
         super().__init__(offsets_ms, **options)
-        self.add_rule("phone", url)
+        if url:
+            self.add_rule("phone", url)
 
     def _new_machine(self, n, offset_ms):
         machine = super()._new_machine(n, offset_ms)

@@ -220,10 +220,12 @@ class LastWordRun:
             each.machine for each in links if each.alive and self.world.passes(host.address, each.address)
         }
         is_apart = not linked.issuperset(each.machine for each in self._neighbours(host))
-        has_wrong_clock = any(step_ms != self._skipped_ms for step_ms in self.world.steps_ms.values())
-        if is_apart and (has_wrong_clock or self.receiver.loses_answers):
+        if is_apart and (self._has_wrong_clock() or self.receiver.loses_answers):
             self._unshared.add(len(self._knowers))
         self._knowers.append(linked if host in self._erased else {host.machine, *linked})
+
+    def _has_wrong_clock(self):
+        return any(step_ms != self._skipped_ms for step_ms in self.world.steps_ms.values())
 
     def _neighbours(self, host):
         """Return the running nodes that this one should be linked with."""
@@ -308,6 +310,56 @@ class StarLastWordRun(LastWordRun):
     def _mend(self):
         super()._mend()
         self._start(self.house.machines[0])  # The promise is about nodes that are linked.
+
+
+class LateDestinationRun(LastWordRun):
+    """The phone is added at a random step, or as soon after it as all nodes are linked and have right clocks.
+
+    Trouble that is open and not paused at that moment needs no message for as long as it lasts.
+    """
+
+    def __init__(self, seed, watch=None):
+        super().__init__(seed, watch)
+        self._steps_before_add = self.rng.randrange(2 * STEPS)
+        self._open_at_add = None  # the states by name, once the phone is added
+
+    def _new_house(self, offsets_ms, url, **options):
+        return House(offsets_ms, None, **options)
+
+    def run(self):
+        totals = super().run()
+        assert self._open_at_add is not None, "the phone was never added"
+        return totals
+
+    def _act(self):
+        self._steps_before_add -= 1
+        self._add_if_due()
+        super()._act()
+
+    def _add_if_due(self):
+        if self._open_at_add is not None or self._steps_before_add >= 0 or not self._answering():
+            return
+        if self._heal in self._ends or checks.unlinked(self.world) or self._has_wrong_clock():
+            return
+        host = self._answering()[0]
+        self.world.note("client: add the phone")
+        self._open_at_add = {
+            name: state
+            for name, state in self._states(host, {}).items()
+            if not host.checks.pauses.until(name, host.wall_ms())
+        }
+        self.house.add_rule("phone", self._url)
+
+    def _disagreements(self):
+        self._add_if_due()
+        hosts = [host for host in self.world.living() if "phone" in host.forwarder.senders]
+        if not hosts:  # It is not added yet, or only lost disks and stopped machines know of it.
+            return set()
+        self._open_at_add = dict(self._open_at_add.items() & self._states(hosts[0], {}).items())
+        words, _ = self.house.last_words()
+        return {
+            each for each in super()._disagreements() if each[0] in words or each[0] not in self._open_at_add
+        }
 
 
 class CalmLastWordRun(LastWordRun):

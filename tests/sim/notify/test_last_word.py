@@ -19,7 +19,7 @@ from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.notify.cluster import NTFY, WEBHOOK
 from tests.sim.notify.house import House
 from tests.sim.notify.household import HouseholdRun
-from tests.sim.notify.last_word import CalmLastWordRun, LastWordRun, StarLastWordRun
+from tests.sim.notify.last_word import CalmLastWordRun, LastWordRun, LateDestinationRun, StarLastWordRun
 from validator.series import NOTIFY_PREFIX
 
 SEEDS = seeds(12, quick=1)
@@ -48,6 +48,11 @@ def _poll_rarely(monkeypatch):
 def test_the_last_word_agrees_with_the_status(seed):
     run_type = StarLastWordRun if seed % 8 == 5 else LastWordRun
     run_type(seed).run()
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_last_word_of_a_destination_that_is_added_at_any_step_agrees_with_the_status(seed):
+    LateDestinationRun(seed).run()
 
 
 @pytest.mark.heavy
@@ -204,11 +209,11 @@ def test_a_new_destination_and_a_filter_get_nothing_old_and_a_removed_one_is_for
     house.run(30)
     assert house.phone("chat") == []
     assert house.phone("pager") == []
-    assert nas.forwarder.states.count_for(nas.sender("chat").rule, nas.wall_ms()) == 1
-    assert told(nas) == ["phone/weekly"]
+    assert list(nas.forwarder.states.open_for(nas.sender("chat").rule, nas.wall_ms())) == ["weekly"]
+    assert told(nas) == ["chat/weekly", "phone/weekly"]
     nas.write([nas.engine.registry_table.tombstone(f"{RULE}/phone", nas.wall_ms())])
     house.run(10)
-    assert told(nas) == []
+    assert told(nas) == ["chat/weekly"]
 
 
 def test_an_upgrade_sends_nothing_old_but_its_end():
@@ -428,41 +433,3 @@ def test_a_clock_that_is_ahead_neither_shows_nor_ends_a_lateness_that_cannot_rin
     house.run(50)
     assert fast.state("poll") == "late"
     assert house.phone() == ["poll has not reported for 20 s"]
-
-
-@pytest.mark.parametrize("restarts", [False, True])
-def test_a_death_that_a_slow_clock_has_dated_before_the_destination_is_sent(restarts):
-    house, nas, pi = house_with("weekly")
-    house.run(5)
-    house.receiver.is_unreachable = True
-    house.world.steps_ms.update({machine.address: -2 * DAY_S * 1000 for machine in house.machines})
-    if restarts:
-        nas, pi = house.blackout(0)
-    house.run(20)
-    house.stop(pi, "power")
-    house.run(30)
-    house.world.steps_ms[nas.address] = 0
-    if restarts:
-        house.stop(nas, "power")
-        house.start(nas.machine)
-    house.run(5)
-    house.receiver.is_unreachable = False
-    house.run(120)
-    assert [text.partition(" (")[0] for text in house.phone()] == ["pi is down, or nas is cut off"]
-
-
-@pytest.mark.parametrize("clock_step_s", [0, -3_600])
-def test_a_new_destination_hears_neither_of_an_earlier_death_nor_of_its_end(clock_step_s):
-    house, _, pi = house_with("weekly")
-    house.world.steps_ms.update({machine.address: clock_step_s * 1000 for machine in house.machines})
-    house.run(20)
-    house.stop(pi, "power")
-    house.run(30)
-    house.add_rule("chat")
-    house.run(60)
-    house.start(pi.machine)
-    house.run(30)
-    down, back = house.phone()
-    assert down == "pi is down, or nas is cut off"
-    assert back.startswith("pi is back")
-    assert house.phone("chat") == []

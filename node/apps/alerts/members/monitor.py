@@ -29,7 +29,7 @@ A driver calls `tick` after each change of the registry or its members, and when
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf
 
@@ -111,23 +111,13 @@ class _Loss:
 class Monitor:
     """Watches the other members for this node, and ends this node's own absence.
 
-    Args:
-        destination_times: returns when each destination was created, in ms.
-
     Attributes:
         wait_s: after a `tick`, when to call it again.
         stored: the texts of the notices that the last `tick` has stored.
         refusal: why it could not store one, if so.
     """
 
-    def __init__(
-        self,
-        table: RegistryTable,
-        machines: Machines,
-        admission: Admission,
-        ttl_ms: int,
-        destination_times: Callable[[], Iterable[int]],
-    ) -> None:
+    def __init__(self, table: RegistryTable, machines: Machines, admission: Admission, ttl_ms: int) -> None:
         self.wait_s = 0.0
         self.stored: list[str] = []
         self.refusal = ""
@@ -135,7 +125,6 @@ class Monitor:
         self._pauses = Pauses(table)
         self._machines = machines
         self._admission = admission
-        self._destination_times = destination_times
         self._stale_ms = min(STALE_MS, ttl_ms // 2)
         self._missed: dict[str, _Missed] = {}  # by member id
         self._relays = LostRelays()
@@ -329,8 +318,7 @@ class Monitor:
         since_ms = missed.since.wall_ms
         if is_from_the_future(since_ms, now.wall_ms):
             since_ms = now.wall_ms - round((now.s - missed.since.s) * 1000)
-        follows = tuple(sorted(time_ms for time_ms in self._destination_times() if time_ms > due_at))
-        return Absence(name, since_ms, missed.unseen, due_at, text, follows)
+        return Absence(name, since_ms, missed.unseen, due_at, text)
 
     # --- down -------------------------------------------------------------------------------------------
 

@@ -26,7 +26,7 @@ NEW_DISK: Final = "is back, with a new disk"
 _SUSPECTS_NAMED_MAX: Final = 3
 
 
-class Absence(Struct, frozen=True, omit_defaults=True):
+class Absence(Struct, frozen=True):
     """The value of `absence/ID` and of `notice/ID`.
 
     Attributes:
@@ -34,8 +34,6 @@ class Absence(Struct, frozen=True, omit_defaults=True):
         since: when the observer began to miss it.
         unseen: the observer did not see it go, so it may have been missing for longer.
         due_at: the time stamp of the notice.
-        follows: the creation times of the destinations that the observer knew, if later than `due_at`.
-            A clock was wrong then, and these destinations are older than the absence despite their times.
     """
 
     name: Name
@@ -43,7 +41,6 @@ class Absence(Struct, frozen=True, omit_defaults=True):
     unseen: bool
     due_at: TimeMs
     text: Annotated[str, Meta(min_length=1)]
-    follows: tuple[TimeMs, ...] = ()
 
 
 def series_name(machine: str) -> str:

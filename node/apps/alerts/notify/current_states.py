@@ -79,21 +79,17 @@ class CurrentState(NamedTuple):
     Attributes:
         text, attributes: those of a message that says so. They repeat nothing of a record.
         since_ms: when the alert was opened.
-        posted_ms: the time stamp of its latest notice.
         is_pending: a notice is about to be posted, so the state is not to be told yet.
         is_gone: the check was retracted or the machine forgotten, or the name has never been either.
-        follows: the creation times of rules that are older than the alert, although `posted_ms` is earlier.
     """
 
     state: State
     text: str
     attributes: dict[str, str]
     since_ms: int = 0
-    posted_ms: int = 0
     is_paused: bool = False
     is_pending: bool = False
     is_gone: bool = False
-    follows: tuple[int, ...] = ()
 
 
 def is_about_health(name: str) -> bool:
@@ -172,14 +168,12 @@ class CurrentStates:
             return CurrentState("up", f"{shown} is back", {"tags": RECOVERED_TAG})
         return CurrentState("up", f"{shown} is no longer watched", {"tags": ENDED_TAG}, is_gone=True)
 
-    def count_for(self, rule: Rule, wall_ms: int) -> int:
-        """Return how many open alerts pass a rule's filters, and are not paused. This reads all checks."""
+    def open_for(self, rule: Rule, wall_ms: int) -> dict[str, CurrentState]:
+        """Return the open alerts that pass a rule's filters, and are not paused. This reads all checks."""
         statuses = self._context.checks.under("", "", wall_ms)
         states = {status.name: self._state_of(status) for status in statuses if status.open_alert}
         states.update(self._down(wall_ms))
-        return len(
-            [name for name, current in states.items() if takes(rule, name, current) and not current.is_paused]
-        )
+        return {name: each for name, each in states.items() if takes(rule, name, each) and not each.is_paused}
 
     def was_watched(self, name: str, wall_ms: int) -> bool:
         """Return whether the name is or was a check or a machine. Anybody can post a notice about another."""
@@ -211,10 +205,8 @@ class CurrentStates:
                 absence.text,
                 notices.DOWN_ATTRIBUTES,
                 absence.since,
-                absence.due_at,
                 is_paused=bool(self._context.checks.pauses.until(name, wall_ms)),
                 is_pending=id in reached,  # It will say that it is back.
-                follows=absence.follows,
             )
             yield name, current
 
@@ -273,32 +265,21 @@ def _of_check(status: KnownCheck) -> CurrentState:
     name, report = status.name, status.report
     is_paused = bool(status.paused_until)
     if status.open_alert == "late":
-        alert = status.last_alert
-        attributes = tagged(status.check.attributes, MISSING_TAG)
-        posted_ms = report.due_at if alert is None else alert.time_stamp
-        is_pending = alert is None
         return CurrentState(
             state="late",
             text=status.check.raw,
-            attributes=attributes,
+            attributes=tagged(status.check.attributes, MISSING_TAG),
             since_ms=report.due_at,
-            posted_ms=posted_ms,
             is_paused=is_paused,
-            is_pending=is_pending,
+            is_pending=status.last_alert is None,
         )
     if status.open_alert == "failed":
-        attributes = tagged(status.check.attributes, FAILED_TAG)
-        is_pending = status.held is not None
-        since_ms = status.streak.since or report.planned
-        # With a number of failures, only the one that makes the check failed is posted.
-        posted_ms = since_ms if status.check.failures else report.planned
         return CurrentState(
             state="failed",
             text=f"{name} failed",
-            attributes=attributes,
-            since_ms=since_ms,
-            posted_ms=posted_ms,
+            attributes=tagged(status.check.attributes, FAILED_TAG),
+            since_ms=status.streak.since or report.planned,
             is_paused=is_paused,
-            is_pending=is_pending,
+            is_pending=status.held is not None,
         )
     return CurrentState("up", back_text(name), {"tags": RECOVERED_TAG})

@@ -1,7 +1,7 @@
 """What a destination last heard of each check and machine: the entries `told/RULEKEY/NAME`.
 
     no entry              it has heard of no alert, or of its end
-    late, failed, down    the service has accepted a message that says so
+    late, failed, down    the service has accepted a message that says so, or the alert is older than the rule
     maybe                 a request is open, or its answer was lost, or two messages have crossed
 
 The troubles of running nodes have the state `ill`, and the keys `told/RULEKEY.health-v1/NAME`. Release 0.4.0
@@ -120,7 +120,7 @@ class LastSentEntries:
         return self._prefix in self._table.of_kind(TOLD)
 
     def assume(self, states: Mapping[str, State]) -> None:
-        """Begin the entries with the open alerts that an earlier release has presumably sent."""
+        """Begin the entries with the open alerts that are older than the rule, or than its entries."""
         self._write([self._table.edit(f"{TOLD}/{self._prefix}", Told("up"), _LEAST)])
         self._set({name: state for name, state in states.items() if self._entry(name) is None}, _LEAST)
 

@@ -10,8 +10,10 @@ Invariants:
 1. No correction waits while a notice of its name does, or before the difference has lasted `GRACE_S`. So a
    run without faults sends only records, and the end of an alert whose check or machine is gone.
 2. A correction is checked again just before its request.
-3. Only filters, a pause, a rule's age and a lack of room hold back an alert. Nothing holds back its end.
+3. Only filters, a pause and a lack of room hold back an alert. Nothing holds back its end.
 4. People get a recovery only if they may have heard of the alert.
+5. The alerts that are open and not paused at a destination's first comparison count as sent to it. No time
+   stamp decides that, because an alert's stamp says when it was due, by a clock that may have been wrong.
 
 The reasons are in docs/contributing/decisions/0026.
 """
@@ -46,7 +48,6 @@ from node.delivery.failure import Failure
 from storage import StoreUnreadable
 from validator import Record, write_label
 from validator.series import RECOVERED_TAG, tags_in, value_id
-from validator.stored_time import is_from_the_future
 
 # Entries overtake records, so a notice may be on its way for a while after the state has changed.
 GRACE_S: Final = 10.0
@@ -89,6 +90,8 @@ class OpenAlerts:
             return
         self._scans = self._states.scans
         self._note_earlier_releases(now)
+        if not self._last_sent.has_begun:
+            self._assume_open_alerts(now)
         self._last_sent.mark_conflict(self.concurrent_sends.take(now))
         differing = {} if is_roaming else self._differences(now)
         if self._context.admission.clock_error(now.wall_ms):  # Such a node can judge only its own health.
@@ -116,31 +119,28 @@ class OpenAlerts:
         return {
             name: current
             for name, current in states.items()
-            if name not in waiting and self._needs_message(name, current, now)
+            if name not in waiting and self._needs_message(name, current)
         }
 
-    def _needs_message(self, name: str, current: CurrentState, now: Now) -> bool:
+    def _needs_message(self, name: str, current: CurrentState) -> bool:
         heard = self._last_sent.heard(name)
         if current.is_pending or heard == current.state:
             return False
         if current.state == "up":
             return True
-        if current.is_paused or not takes(self._rule, name, current):
-            return False
-        if heard != "up":
-            return True
-        # Without an entry, the same correction would be sent again and again.
-        return self._last_sent.has_room(name) and not self._is_older_than_rule(name, current, now)
+        # Without room for an entry, the same correction would be sent again and again.
+        return not current.is_paused and takes(self._rule, name, current) and self._last_sent.has_room(name)
 
-    def _is_older_than_rule(self, name: str, current: CurrentState, now: Now) -> bool:
-        created = self._rule.created
-        if current.state == "ill" or current.posted_ms >= created or is_from_the_future(created, now.wall_ms):
-            return False
-        status = self._context.checks.status(name, now.wall_ms)
-        if created in current.follows or (status is not None and status.fault):
-            return False  # A wrong clock may have dated the alert.
-        # If runs are later than the newest report, its clock may have been behind, and the alert be new.
-        return not self._context.checks.reports.history(name).later
+    def _assume_open_alerts(self, now: Now) -> None:
+        """Count the open alerts as sent. They are read afresh, because the last scan misses the newest."""
+        waiting = self._names_that_wait()
+        self._last_sent.assume(
+            {
+                name: current.state
+                for name, current in self._states.open_for(self._rule, now.wall_ms).items()
+                if name not in waiting and self._needs_message(name, current)
+            }
+        )
 
     def _names_that_wait(self) -> set[str]:
         return {item.change.name for item in self._backlog if item.change and not item.is_correction}
@@ -168,7 +168,7 @@ class OpenAlerts:
         name = item.name
         if item.is_correction:
             current = self._states.current_state(name, now.wall_ms)
-            return item.change != (name, current.state) or not self._needs_message(name, current, now)
+            return item.change != (name, current.state) or not self._needs_message(name, current)
         # A webhook is to get every record, and can tell a repeat by its id.
         if self._rule.is_webhook or not self._context.health.is_full:
             return False
@@ -326,17 +326,6 @@ class OpenAlerts:
                 self._earlier_corrections.pop(name, None)
             if self._is_tracked(name, now):
                 self._last_sent.infer(name, state, time_ms)
-        if not self._last_sent.has_begun:
-            waiting = self._names_that_wait()
-            self._last_sent.assume(
-                {
-                    name: current.state
-                    for name, current in self._states.found.items()
-                    if name not in waiting
-                    and current.state != "ill"
-                    and self._needs_message(name, current, now)
-                }
-            )
 
 
 def _correction_key(name: str, planned: int) -> bytes:
