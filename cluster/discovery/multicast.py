@@ -1,6 +1,7 @@
 """The multicast sockets for beacons. Without `lan` they use loopback only."""
 
 import errno
+import re
 import socket
 import struct
 from collections.abc import Callable
@@ -24,6 +25,12 @@ DRAIN_DATAGRAMS = 64
 # Each costs a socket and a beacon, and a load balancer can put thousands of addresses on one device.
 DEVICE_ADDRESSES_MAX = 4
 
+# These devices lead only to the machine's own containers and virtual machines. Other bridges, such as a
+# router's `br-lan`, can be the way to the LAN.
+_INNER_DEVICE = re.compile(
+    r"(docker|podman|cni-podman|virbr|lxcbr|lxdbr|incusbr|vboxnet|vmnet)\d+|docker_gwbridge|br-[0-9a-f]{12}"
+)
+
 
 def _ipv4_addresses() -> list[str]:
     addresses: list[str] = []
@@ -33,8 +40,12 @@ def _ipv4_addresses() -> list[str]:
 
 
 def own_addresses() -> list[str]:
-    """Return the addresses of this machine that fit into a URL for others: IPv4, or else IPv6."""
-    ips = [ip for adapter in ifaddr.get_adapters() for ip in adapter.ips]
+    """Return the addresses of this machine that fit into a URL for others: IPv4, or else IPv6.
+
+    Callers offer the first ones, so those that other machines cannot reach come last.
+    """
+    adapters = sorted(ifaddr.get_adapters(), key=lambda each: bool(_INNER_DEVICE.fullmatch(each.nice_name)))
+    ips = [ip for adapter in adapters for ip in adapter.ips]
     ipv4 = [ip.ip for ip in ips if isinstance(ip.ip, str) and not is_loopback(ip.ip)]
     ipv6 = [ip.ip[0] for ip in ips if not isinstance(ip.ip, str) and not ip.ip[2] and ip.ip[0] != "::1"]
     return list(dict.fromkeys(ipv4 or ipv6))  # Several interfaces can have the same address.

@@ -28,6 +28,29 @@ def test_an_address_of_several_interfaces_is_listed_once(monkeypatch: pytest.Mon
     assert own_addresses() == ["192.0.2.7", "10.8.0.1"]
 
 
+INNER = "docker0 docker_gwbridge podman1 cni-podman0 virbr0 lxcbr0 lxdbr0 incusbr0 vboxnet0 vmnet8"
+COMPOSE = " ".join(f"br-{number:012x}" for number in range(14))
+
+
+@pytest.mark.parametrize(
+    ("made", "offered"),
+    [
+        pytest.param(f"{INNER} eth0", f"eth0 {INNER}", id="a LAN device that came last"),
+        pytest.param(f"eth0 docker0 {COMPOSE} tailscale0", f"eth0 tailscale0 docker0 {COMPOSE}", id="a VPN"),
+        pytest.param("eth0 wg0", "eth0 wg0", id="a default route through a VPN"),
+        pytest.param("virbr0", "virbr0", id="a host that only its guests reach"),
+        pytest.param(
+            "br-lan br0 vmbr0 docker0lan wan", "br-lan br0 vmbr0 docker0lan wan", id="a LAN's bridge"
+        ),
+    ],
+)
+def test_bridges_to_containers_and_virtual_machines_come_last(monkeypatch, made, offered):
+    addresses = {name: f"10.0.{number}.1" for number, name in enumerate(made.split())}
+    adapters = [ifaddr.Adapter(name, name, [ifaddr.IP(ip, 24, name)]) for name, ip in addresses.items()]
+    monkeypatch.setattr(ifaddr, "get_adapters", lambda: adapters)
+    assert own_addresses() == [addresses[name] for name in offered.split()]
+
+
 async def test_interfaces_may_come_and_go() -> None:
     """A node may start before its network is ready, and the network may go away and come back."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
