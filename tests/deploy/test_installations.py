@@ -182,6 +182,28 @@ def test_beside_the_package_a_set_up_needs_force_and_leaves_the_system_service(h
     assert "'.[notify,s3]'" in extras_advice("s3")
 
 
+def test_only_the_first_installation_of_the_package_names_the_steps_for_its_service(tmp_path):
+    """This runs the package's script with `etc` for /etc, and without systemd."""
+    script = (DEPLOY / "debian/postinst").read_text().replace("/etc/dayfly", "etc").replace("/run/", "run/")
+    commands = 'py3compile() { :; }; dayfly() { "$PYTHON" -m dayfly "$@"; }\n'
+
+    def install():
+        variables = os.environ | {"PYTHON": sys.executable, "PYTHONPATH": str(ROOT)}
+        command = ["sh", "-c", commands + script, "postinst", "configure"]
+        done = subprocess.run(
+            command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False
+        )
+        return done.returncode, done.stdout + done.stderr
+
+    assert install() == (1, "dayfly: cannot write etc/cluster.key: No such file or directory\n")
+    (tmp_path / "etc").mkdir()
+    code, said = install()
+    assert code == 0
+    assert "dayfly up" not in said
+    assert re.search(r"etc/cluster.key.*etc/dayfly.toml.*systemctl enable --now dayfly", said, re.DOTALL)
+    assert install() == (0, "")
+
+
 def test_the_interpreter_of_the_package_finds_dayfly_by_itself(tmp_path):
     """Services and the demo start `sys.executable -m dayfly`. This runs the build's lines for that."""
     need("/usr/bin/python3")
