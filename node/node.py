@@ -15,7 +15,7 @@ from node.apps.values.topic_rows import Topics
 from node.apps.values.values import Values
 from node.core import Core, data_dir_of
 from node.process.clock import system_clock
-from node.process.memory import memory_left
+from node.process.memory import memory_left, memory_of_others
 from node.settings.certificates import Expiry
 from node.settings.config import Config
 from storage import Store
@@ -72,7 +72,12 @@ class Node(Core):
         if owns_process:
             copies, has_data_dir = self.files.copies, self.data_dir is not None
             memory_check = MemoryCheck(
-                self.health, memory_left, self.now, lambda: copies.recovering, has_data_dir=has_data_dir
+                self.health,
+                memory_left,
+                memory_of_others,
+                self.now,
+                lambda: copies.recovering,
+                has_data_dir=has_data_dir,
             )
             self.health.checks.append(memory_check)
 

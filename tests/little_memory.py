@@ -37,6 +37,12 @@ class LittleMemory:
         pages, addresses = (each * MIB // mmap.PAGESIZE for each in (mib, max(mib, addresses_mib)))
         self._write("proc/self/statm", f"{addresses} {pages} 0 0 0 {pages} 0")
 
+    def set_machine(self, total_mib: int, used_mib: int, available_mib: int) -> None:
+        """Set what /proc/meminfo says, and the node's part of that."""
+        self.set_used(used_mib)
+        sizes = {"MemTotal": total_mib, "MemFree": 1, "MemAvailable": available_mib}
+        self._write("proc/meminfo", "\n".join(f"{name}: {mib * 1024:8} kB" for name, mib in sizes.items()))
+
     def _write(self, name: str, text: str) -> None:
         """Replace the file in one step, because a node may be reading it."""
         (self.root / "new").write_text(f"{text}\n")

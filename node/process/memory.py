@@ -4,8 +4,10 @@ The estimate is for ASCII texts, and leaves out subscribers and the records that
 shortage means that the limits cannot fit, but no shortage does not mean that every load fits.
 """
 
+import re
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import product
 from mmap import PAGESIZE
 from pathlib import Path, PurePosixPath
 from typing import Literal, NamedTuple
@@ -16,6 +18,7 @@ from node.system import memory_rlimits, physical_memory_bytes
 from validator import RAW_BYTES_MAX
 
 MIB = 2**20
+MACHINE = "its machine"
 
 # The folder that has /proc and /sys. Tests replace it.
 ROOT = Path("/")
@@ -44,9 +47,18 @@ def memory_limits() -> list[MemoryLimit]:
     """Return the present limits on this process's memory. Swap does not count. This reads a few files."""
     limits = [MemoryLimit(size, "its container or cgroup") for size in cgroup_limits(ROOT)]
     limits += [MemoryLimit(size, "its process (ulimit)", counts) for counts, size in memory_rlimits()]
-    if size := physical_memory_bytes():
-        limits.append(MemoryLimit(size, "its machine"))
+    # In an LXC container of Proxmox, only /proc/meminfo shows the container's limit.
+    if sizes := [size for size in (physical_memory_bytes(), _meminfo().get("MemTotal")) if size]:
+        limits.append(MemoryLimit(min(sizes), MACHINE))
     return limits
+
+
+def _meminfo() -> dict[str, int]:
+    """Return the sizes in /proc/meminfo, in bytes, or nothing if the file cannot be read."""
+    with suppress(OSError):
+        text = (ROOT / "proc/meminfo").read_text(encoding="ascii", errors="replace")
+        return {name: int(kib) * 1024 for name, kib in re.findall(r"(Mem\w+): +(\d+)", text)}
+    return {}
 
 
 def memory_limit() -> MemoryLimit | None:
@@ -69,6 +81,14 @@ def memory_left() -> Iterator[tuple[MemoryLimit, int]]:
     for limit in memory_limits():
         if (used := memory_used(limit.counts)) is not None:
             yield limit, limit.bytes - used
+
+
+def memory_of_others() -> int | None:
+    """Return the bytes of the machine that the kernel and all other processes hold now, if known."""
+    sizes, used = _meminfo(), memory_used()
+    if used is None or not sizes.get("MemTotal") or "MemAvailable" not in sizes:
+        return None
+    return sizes["MemTotal"] - sizes["MemAvailable"] - used
 
 
 def memory_for_children() -> int | None:
@@ -99,13 +119,14 @@ def cgroup_limits(root: Path) -> Iterator[int]:
     for line in lines:
         controllers, _, path = line.partition(":")[2].partition(":")
         if not controllers:
-            mount, name = "sys/fs/cgroup", "memory.max"  # cgroup v2
+            # This is cgroup v2. At `memory.high`, the kernel does not kill a process, but all but stops it.
+            mount, names = "sys/fs/cgroup", ["memory.max", "memory.high"]
         elif "memory" in controllers.split(","):
-            mount, name = "sys/fs/cgroup/memory", "memory.limit_in_bytes"  # cgroup v1
+            mount, names = "sys/fs/cgroup/memory", ["memory.limit_in_bytes"]  # cgroup v1
         else:
             continue
         own = PurePosixPath(path.lstrip("/"))
-        for group in (own, *own.parents):
+        for group, name in product((own, *own.parents), names):
             with suppress(OSError, ValueError):  # Without a limit, the file is missing or says "max".
                 yield int((root / mount / group / name).read_bytes())
 

@@ -9,6 +9,7 @@ from node.process.memory import MIB
 from tests.routines.site import Machine, routine
 
 SHORT = "pi may run out of memory: it has used most of the 256 MiB that its container or cgroup has"
+FILLED = "pi may run out of memory: it has used most of the 218 MiB that its machine has"
 ENDS = "pi is no longer short of memory"
 
 
@@ -122,3 +123,90 @@ async def test_a_node_inside_another_program_does_not_warn(site, monkeypatch):
     pi = await site.start("pi")
     await site.wait()
     await pi.shows()
+
+
+async def fill_board(site):
+    """Linux reports 218 MiB on a board with 256, and the system holds 49 of them."""
+    site.memory.set_machine(218, 60, 109)
+    pi = await site.start("pi")
+    site.memory.set_machine(218, 141, 28)
+    await site.hears()
+    site.memory.set_machine(218, 143, 26)
+    await site.hears(FILLED)
+    return pi
+
+
+@pytest.mark.alarm(rings="warning-memory", ends="warning-memory")
+@routine
+async def test_a_node_that_fills_its_machine_warns_until_it_shrinks(site):
+    pi = await fill_board(site)
+    for used, available in [(137, 32), (143, 5), (143, 50)]:  # It hovers, and other programs come and go.
+        site.memory.set_machine(218, used, available)
+        await site.hears()
+        await pi.shows(FILLED)
+    site.memory.set_machine(218, 134, 5)
+    await site.hears(ENDS)
+
+
+@pytest.mark.alarm(rings="warning-memory", ends="warning-memory")
+@routine
+async def test_a_restart_on_a_filled_machine_ends_the_warning_only_if_the_node_is_smaller(site):
+    pi = await fill_board(site)
+    site.memory.set_machine(218, 143, 30)
+    await pi.restart()
+    await site.hears()
+    await site.skip(minutes=10)
+    site.memory.set_machine(218, 143, 50)
+    await site.hears()
+    await pi.shows(FILLED)
+    await pi.stop()
+    site.memory.set_machine(218, 122, 22)  # Another program hides at first that the node fits now.
+    await pi.start()
+    site.memory.set_machine(218, 122, 47)
+    await site.hears(ENDS)
+
+
+@pytest.mark.alarm(rings="warning-memory", silent="warning-memory")
+@pytest.mark.parametrize(("later", "messages"), [(47, []), (22, [FILLED])])
+@routine
+async def test_a_node_that_starts_beside_another_program_waits_for_its_end(site, later, messages):
+    site.memory.set_machine(218, 122, 22)
+    await site.start("pi")
+    await site.wait(180)
+    await site.hears()
+    site.memory.set_machine(218, 122, later)
+    await site.skip(minutes=10)
+    await site.hears(*messages)
+    site.memory.set_machine(218, 122, 47)
+    await site.hears(*[ENDS for _ in messages])
+
+
+@pytest.mark.alarm(rings="warning-memory")
+@routine
+async def test_a_node_that_hovers_at_half_of_a_crowded_machine_rings_once(site):
+    site.memory.set_machine(218, 60, 60)
+    await site.start("pi")
+    for used, messages in [(109, []), (110, [FILLED]), (108, []), (110, [])]:
+        site.memory.set_machine(218, used, 120 - used)
+        await site.hears(*messages)
+
+
+@pytest.mark.alarm(silent="warning-memory")
+@pytest.mark.parametrize(
+    ("total", "used", "available"),
+    [
+        pytest.param(218, 122, [47], id="the manual's recipe for 256 MB"),
+        pytest.param(218, 122, [47, 22, 2], id="a full board with a backup or ffmpeg"),
+        pytest.param(1000, 100, [10], id="a small node on a NAS"),
+        pytest.param(512, 340, [130, 60, 5], id="a container of Proxmox"),
+    ],
+)
+@routine
+async def test_other_programs_begin_no_warning(site, total, used, available):
+    site.memory.set_machine(total, used, available[0])
+    pi = await site.start("pi")
+    await site.skip(hours=1)
+    for mib in available:
+        site.memory.set_machine(total, used, mib)
+        await site.wait(180)
+        await pi.shows()

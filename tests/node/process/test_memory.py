@@ -47,6 +47,8 @@ def test_only_limits_that_cannot_fit_get_a_warning(settings, mib, fix):
     [
         pytest.param("0::/", {"memory.max": 5}, [5], id="container"),
         pytest.param("0::/a/b:c", {"a/memory.max": 5, "a/b:c/memory.max": 7}, [7, 5], id="unit in a slice"),
+        pytest.param("0::/a", {"a/memory.max": "max", "a/memory.high": 5}, [5], id="MemoryHigh"),
+        pytest.param("0::/a", {"a/memory.max": 5, "a/memory.high": 7}, [5, 7], id="roomy MemoryHigh"),
         pytest.param("0::/a", {"a/memory.max": "max", "b/memory.max": 5}, [], id="no limit"),
         pytest.param("5:cpu:/\n4:memory:/docker/f0\n0::/", {"memory/memory.limit_in_bytes": 5}, [5], id="v1"),
         pytest.param("junk", {"memory.max": ""}, [], id="junk"),
@@ -66,6 +68,30 @@ def test_a_limit_that_is_raised_is_seen(tmp_path, monkeypatch):
     assert memory.memory_limit() == MemoryLimit(256 * MIB, "its container or cgroup")
     little.set_limit(512)
     assert memory.memory_limit().bytes == 512 * MIB
+
+
+@pytest.mark.parametrize(
+    ("meminfo", "kernel_mib", "cgroup_mib", "mib"),
+    [
+        pytest.param("MemTotal:  524288 kB", 24_000, 99_000, 512, id="a container of Proxmox"),
+        pytest.param("MemTotal:  524288 kB", 24_000, 256, 256, id="a lower limit of a cgroup"),
+        pytest.param("MemTotal:  8388608 kB", 24_000, 99_000, 8192, id="a large container"),
+        pytest.param("MemTotal:  8388608 kB", 4096, 99_000, 4096, id="a container larger than its host"),
+        pytest.param("MemTotal:  0 kB", 4096, 99_000, 4096, id="a total of 0"),
+        pytest.param("", 4096, 99_000, 4096, id="an empty file"),
+        pytest.param(None, 4096, 99_000, 4096, id="ProcSubset=pid, or not Linux"),
+    ],
+)
+def test_the_lowest_total_counts_also_for_children(
+    tmp_path, monkeypatch, meminfo, kernel_mib, cgroup_mib, mib
+):
+    little = LittleMemory(tmp_path, cgroup_mib).apply(monkeypatch)
+    little.set_used(100)
+    monkeypatch.setattr(memory, "physical_memory_bytes", lambda: kernel_mib * MIB)
+    if meminfo is not None:
+        (little.root / "proc/meminfo").write_text(meminfo)
+    assert memory.memory_limit().bytes == mib * MIB
+    assert memory.memory_for_children() == (mib - 100) * MIB
 
 
 def test_children_share_what_the_node_leaves_and_each_has_its_own_ulimit(tmp_path, monkeypatch):

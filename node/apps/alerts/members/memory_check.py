@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.protocol.engine_io import Now
 from node.apps.alerts.members.health import MEMORY, WARNING, Health, HealthFinding, warning_finding
-from node.process.memory import MIB, MemoryLimit
+from node.process.memory import MACHINE, MIB, MemoryLimit
 
 # Memory is short if less than the reserve is left: the lower of these bytes and this share of the limit.
 RESERVE_BYTES: Final = 64 * MIB
@@ -21,6 +21,8 @@ RELIEF_RESERVES: Final = 1.25
 # The pauses between two readings. One reading takes as much CPU time as a second of an idle node.
 ROOMY_PAUSE_S: Final = 25.0
 SHORT_PAUSE_S: Final = 4.0
+# A program that runs at the node's start, such as apt, looks like a part of the system. This awaits its end.
+START_S: Final = 600.0
 
 
 class MemoryCheck:
@@ -28,6 +30,7 @@ class MemoryCheck:
 
     Args:
         read: returns each limit, with the bytes that are left of it.
+        read_others: returns the bytes of the machine that all but the node hold now, or None.
         is_loading: returns whether the node is still reading what its last run held.
     """
 
@@ -35,6 +38,7 @@ class MemoryCheck:
         self,
         health: Health,
         read: Callable[[], Iterable[tuple[MemoryLimit, int]]],
+        read_others: Callable[[], int | None],
         clock: Callable[[], Now],
         is_loading: Callable[[], bool],
         *,
@@ -42,6 +46,7 @@ class MemoryCheck:
     ) -> None:
         self._health = health
         self._read = read
+        self._read_others = read_others
         self._clock = clock
         self._is_loading = is_loading
         self._fix = (
@@ -52,6 +57,10 @@ class MemoryCheck:
         # Since when memory is short. If it still is after a restart, the warning goes on without a pause.
         self._short_s = -inf if health.held(WARNING + MEMORY) else inf
         self._warned_of: MemoryLimit | None = None
+        # The least that all but the node have held of the machine.
+        self._system_bytes = inf
+        # When the node had loaded what its last run held, and its size then.
+        self._start: tuple[float, int] | None = None
 
     def __call__(self) -> Iterator[HealthFinding]:
         # Until all is loaded, a reading is too low, and would end the last run's warning only for a while.
@@ -60,7 +69,9 @@ class MemoryCheck:
             return
         now_s = self._clock().s
         if now_s >= self._next_read_s:
-            short = min((limit for limit, left in self._read() if self._is_short(limit, left)), default=None)
+            short = min(
+                (each for each, left in self._read() if self._is_short(each, left, now_s)), default=None
+            )
             self._short_s = min(self._short_s, now_s) if short else inf
             self._warned_of = short if now_s >= self._short_s + SHORT_S else None
             self._next_read_s = now_s + (SHORT_PAUSE_S if short else ROOMY_PAUSE_S)
@@ -68,6 +79,31 @@ class MemoryCheck:
             found = f"has used most of the {limit.bytes // MIB} MiB that {limit.holder} has"
             yield warning_finding(MEMORY, f"may run out of memory: it {found}; {self._fix}")
 
-    def _is_short(self, limit: MemoryLimit, left_bytes: int) -> bool:
-        reserves = RELIEF_RESERVES if limit == self._warned_of else 1
-        return left_bytes < reserves * min(RESERVE_BYTES, limit.bytes * RESERVE_SHARE)
+    def _is_short(self, limit: MemoryLimit, left_bytes: int, now_s: float) -> bool:
+        reserve = min(RESERVE_BYTES, limit.bytes * RESERVE_SHARE)
+        if limit.holder == MACHINE and self._fills(limit, limit.bytes - left_bytes, reserve, now_s):
+            return True
+        return left_bytes < reserve * (RELIEF_RESERVES if limit == self._warned_of else 1)
+
+    def _fills(self, machine: MemoryLimit, used: int, reserve: float, now_s: float) -> bool:
+        """Return whether the node holds over half of the machine, and can get less than half a reserve more.
+
+        On a small machine, the system alone holds a whole reserve, so the node never comes near the limit.
+        Only the node's own size may begin or end the warning. So the other programs count with the least that
+        they have held. The half keeps a small node silent beside a large program, such as the cache of ZFS.
+        """
+        if (others := self._read_others()) is None:
+            return False
+        if self._start is None or self._is_loading():
+            self._start = now_s, used
+        margin = (RELIEF_RESERVES - 1) * reserve / 2
+        start_s, start_bytes = self._start
+        is_starting, has_grown = now_s < start_s + START_S, used > start_bytes + margin
+        is_inherited, is_warned = self._short_s == -inf, machine == self._warned_of
+        # A warning holds this figure still, unless it may rest on a program that ran at the start.
+        if not is_warned or (is_starting if is_inherited else not has_grown):
+            self._system_bytes = min(self._system_bytes, others)
+        most = max(machine.bytes / 2, machine.bytes - self._system_bytes - reserve / 2)
+        if is_warned or is_inherited:
+            return used > most - margin
+        return used > most and (has_grown or not is_starting)
