@@ -1,0 +1,135 @@
+"""A stream whose start lies in the node's future gets new posts, and no old records."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from api.feeds.encodings import NdjsonEncoding
+from api.feeds.hub import Feeds
+from tests.node.data.clocks import nodes, until
+from tests.sim.feeds.world import Client, World
+
+MINUTE_MS = 60_000
+HOUR_MS = 60 * MINUTE_MS
+DAY_S = 86_400
+
+
+def ids(client):
+    client.read()
+    return {id for id, _, _ in client.has}
+
+
+def connected(host, since):
+    client = Client(since)
+    client.connect(host)
+    client.read()
+    return client
+
+
+def take_checkpoint(client):
+    list(client.host.feeds.checkpoints.issue())
+    client.read()
+    assert client.checkpoint != "new"
+
+
+@pytest.mark.parametrize("others", [0, 2])
+@pytest.mark.parametrize("ahead_ms", [11 * MINUTE_MS, 2 * HOUR_MS])
+async def test_a_stream_gets_new_posts_after_its_nodes_clock_was_ahead(ahead_ms, others):
+    (host,) = World(DAY_S, [ahead_ms]).hosts
+    clients = [connected(host, "10m") for _ in range(1 + others)]
+    floor = clients[0].cursor.split(".")[2]
+    host.skew_ms = 0
+    for id in ("first", "second"):
+        host.post(id=id)
+        for client in clients:
+            assert id in ids(client)
+            assert (client.cursor.split(".")[2], client.repeats) == (floor, 0)
+
+
+@pytest.mark.parametrize("has_checkpoint", [False, True])
+@pytest.mark.parametrize("since", ["now", "10m"])
+async def test_it_gets_the_posts_between_a_restart_and_its_return(since, has_checkpoint):
+    world = World(DAY_S, [0])
+    (host,) = world.hosts
+    for _ in range(9):  # A checkpoint is used only if it saves half of the store.
+        host.post()
+    world.now_ms += HOUR_MS
+    host.skew_ms = 2 * HOUR_MS
+    client = connected(host, since)
+    if has_checkpoint:
+        host.post(id="ahead")
+        client.read()
+        take_checkpoint(client)
+        client.has.clear()
+    host.skew_ms = 0
+    host.start([record for record in host.records() if record.id != "ahead"])
+    host.post(id="meanwhile")
+    world.now_ms += 10_000
+    client.connect(host)
+    assert ids(client) == {"meanwhile"}
+    host.post(id="later")
+    assert ids(client) == {"meanwhile", "later"}
+    assert (client.partial_resets, client.repeats) == (has_checkpoint, 0)
+
+
+@pytest.mark.parametrize("has_checkpoint", [False, True])
+async def test_old_records_do_not_pass_for_new_on_a_node_that_has_booted_behind(has_checkpoint):
+    world = World(DAY_S, [0])
+    (host,) = world.hosts
+    for _ in range(60):
+        host.post()
+        world.now_ms += MINUTE_MS
+    client = connected(host, "0s")
+    host.post(id="seen")
+    world.now_ms += 10_000
+    client.read()
+    if has_checkpoint:
+        take_checkpoint(client)
+    host.skew_ms = -30 * MINUTE_MS
+    host.start(host.records())
+    client.connect(host)
+    assert ids(client) == {"seen"}
+    assert (client.partial_resets, client.repeats) == ((1, 0) if has_checkpoint else (0, 1))
+
+
+async def test_old_records_that_a_peer_with_the_same_slow_clock_hands_over_are_not_new(
+    tmp_path, virtual_clock
+):
+    async with nodes(tmp_path) as start:
+        peer = await start(-30 * MINUTE_MS)
+        peer.submit("old", "x", None)
+        node = await start(-30 * MINUTE_MS)
+        host, since = (
+            SimpleNamespace(feeds=Feeds(node), knows_checkpoints=True),
+            node.wall_ms() + 10 * MINUTE_MS,
+        )
+        running = connected(host, str(since))
+        await until(lambda: node.cluster.ready)
+        node.cluster._start(node.cluster._dial, peer.peer_address)
+        await until(lambda: len(node) == 1)
+        node.submit("own", "x", None)
+        assert ids(running) == ids(connected(host, str(since))) == {"own"}
+
+
+async def test_a_post_is_new_for_a_minute_also_if_its_chunk_is_cached():
+    world = World(DAY_S, [0])
+    (host,) = world.hosts
+    since = str(world.now_ms + HOUR_MS)
+    connected(host, "now")  # Only a node with several readers caches chunks.
+    host.post(id="post")
+    assert ids(connected(host, since)) == {"post"}
+    world.now_ms += MINUTE_MS + 1
+    assert ids(connected(host, since)) == set()
+
+
+async def test_a_start_that_a_tolerated_clock_has_given_still_hides_earlier_posts():
+    (host,) = World(DAY_S, [0]).hosts
+    host.post(id="earlier")
+    assert ids(connected(host, str(host.wall_ms() + MINUTE_MS))) == set()
+
+
+async def test_a_poll_goes_by_time_stamps_alone():
+    (host,) = World(DAY_S, [0]).hosts
+    host.post()
+    feed = host.feeds.follow(host.feeds.position(str(host.wall_ms() + HOUR_MS)), "", NdjsonEncoding())
+    assert not any(chunk.data for chunk in iter(feed.next_chunk, None))
