@@ -1,5 +1,8 @@
 """Resolve an id that was typed or pasted from a terminal, and so only looks like the real one.
 
+Two ids look alike if they differ only in Unicode normalisation, in the kind of space character, or in a
+character that a terminal shows as a dot.
+
 A search walks the whole store, so a script that polls for a plain ASCII id never causes one.
 """
 

@@ -6,6 +6,9 @@
 
 A *page* is one chunk of those hashes, and the manifest holds the hashes of the pages. Pages are numbered
 after the data chunks and handled like them. All methods block; several threads may share a `Blob`.
+
+A chunk is checked when it arrives, at its first download after a start, and before it goes to a peer unless
+it is fresh (`FRESH_S`).
 """
 
 import os

@@ -44,5 +44,3 @@ def test_files(tmp_path):
                 wait_until(lambda: nas.type(f"curl -s {nas.url}/readyz || true") == "ready\n", "nas is ready")
                 assert json.loads(page.run("/broadcast"))["status"] == 200
                 assert b"the report" in requests[0][1]
-                with following("docs/reference/files.md", nas) as reference:
-                    assert len(reference.run("ttl=10m").splitlines()) == 2

@@ -8,6 +8,10 @@
   `--retract-finished`, that file is retracted when a message waits for space. Until then it is still encoded.
 - A file stays while a message in hand follows it. Messages in the hands of other commands are unknown here.
   If such a message loses its file, it sends the object again.
+
+After a restart, the files of renewed messages are unknown, and stay until their messages are completed. A
+video stays until it expires if the command is killed between the acknowledgement and the retraction. So does
+the old version of an object that changed between two deliveries.
 """
 
 import threading

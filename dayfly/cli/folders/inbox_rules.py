@@ -65,6 +65,7 @@ def version_in(record: ReceivedRecord) -> Version | None:
         head = _before_generated(last, record.time_stamp)
     if head is not None:
         # The head stays, because a token for `backups/web*` must not write `backups/db.tar`.
+        # It writes `backups/webdb.tar`. Generated ids begin with `01`, so `web01*` can write `web02.tar`.
         own = local_name(safe_name(manifest.name))
         wanted = folder + slash + (own if own.startswith(head) else _fitted(head + own))
     return Version(

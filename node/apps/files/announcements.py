@@ -5,6 +5,9 @@ readers would take the files that outlive it for the whole folder. So a node tha
 at it whenever about half of its remaining life has passed, and stores it again if a file would outlive it.
 
 The copy has the same `sent_ms`, so it never displaces a later index. The original is left to expire.
+
+An announcement is not renewed if no node that holds it runs in the hours before it expires, or if all its
+files have paths of more than 256 bytes.
 """
 
 import math

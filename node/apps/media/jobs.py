@@ -3,6 +3,13 @@
 A node that holds the whole video, has a free slot and sees no live claim posts a *claim*: the record `try/N`
 (see `job_index`). Concurrent claims share that id, so the store's conflict rule picks the same winner
 everywhere, and the loser stops. A claim is a lease that lasts while its node is a member of the cluster.
+
+If both parts of a split network finish, all nodes delete the later result. If the link fails again while the
+results cross it, each part may delete the other's, and the video is encoded again.
+
+A result that was lost with its node is encoded again after 30 s. If the records of its files died too, that
+takes 60 s, and a node with a full store or a damaged journal does not do it, because it may merely lack them.
+A lost record of the poster alone is not replaced.
 """
 
 from collections.abc import Container, Iterator

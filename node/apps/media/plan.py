@@ -1,4 +1,14 @@
-"""Choose the renditions of a video, and build ffmpeg's arguments."""
+"""Choose the renditions of a video, and build ffmpeg's arguments.
+
+The arguments also even out what players handle badly:
+
+- A variable frame rate becomes constant, and high enough for the fastest part of the first minute and of
+  about the last 30,000 frames.
+- A last frame that stays, as in screen recordings, is shown for its whole time.
+- Gaps of more than 0.1 s in the sound become silence.
+- Full-range colours become limited range. Colours without a label are labelled as BT.709 from 720 lines on,
+  and else as BT.601.
+"""
 
 import math
 from collections.abc import Sequence
