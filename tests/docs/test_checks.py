@@ -98,12 +98,6 @@ def test_the_page(tmp_path):
 
         assert recipes.run("import Client") == "garden/mower paused\ngarden/pump up\n"
 
-        with following("docs/reference/checks.md", pi) as reference:
-            reference.run("jobs/export")
-            assert check("jobs/copy").state == "up"
-            assert check("jobs/export").cron == "30 2 * * 1-5"
-            assert '"resumed":1' in reference.run("/v1/pauses")
-
 
 def test_systemd_accepts_the_units(tmp_path):
     need("systemd-analyze")

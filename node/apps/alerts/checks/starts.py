@@ -1,7 +1,8 @@
 """The starts of runs, which give the run time of a ping, and show the runs that have not ended.
 
-A start is a hidden record, so that the end may reach another node. It is no report, sets no timer, and
-changes no entry. A start is stored in one of two ways:
+A start is a hidden record, so that the end may reach another node. The run time then includes the difference
+between the two clocks. A start is no report, sets no timer, and changes no entry. It is stored in one of two
+ways:
 
 - *Named*, if the run has an id. The record's id follows from that, so the end can look it up.
 - *Unnamed*, if the run has no id, or one that was used before: the store keeps the first record under an id.
