@@ -1,7 +1,8 @@
 """Remember the nodes that have left the graph, so that users can tell a stopped node from a lost one.
 
 A node has a new id after each start. A departed node counts as restarted, and is dropped, when a newer one
-has its name, its address or its seat (`Profile.seat`).
+has its name, its address or its seat (`Profile.seat`). The seat stands for the machine and the `--http`
+address, so a node with port 0 has none.
 """
 
 from collections import deque

@@ -1,7 +1,8 @@
 """How many Apprise processes may live at once, so that slow services do not use up the node's memory.
 
 A sender waits for its turn before it chooses a job. So the wait is no failure and counts against no timeout,
-and the job leaves out what was retracted or sent by another node meanwhile.
+and the job leaves out what was retracted or sent by another node meanwhile. A silent service holds its turn
+until the read times out, after 15 s.
 """
 
 from collections.abc import Callable

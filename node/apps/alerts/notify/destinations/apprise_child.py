@@ -2,6 +2,8 @@
 
 Its first output tells the node that Apprise is loaded, and begins the time limit.
 
+A success for an HTTP service counts as a failure if Apprise has made no request.
+
 A job without `text` only checks the URL. Apprise reports every failure alike, so `_Watcher` replaces some
 functions of `requests`, `smtplib` and `socket` to see the cause. The imports wait until this program has the
 node's import path, which the Debian package extends.
