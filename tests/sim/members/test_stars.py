@@ -214,3 +214,12 @@ def test_the_copy_of_a_dead_disk_says_its_new_name():
     house.world.run(10)
     assert house.said()[-1].startswith("desk is back after")
     assert house.said()[-1].endswith(", under the name east")
+
+
+def test_the_fourth_site_reports_a_server_that_never_returns():
+    house, server, sites = star(4, server_wait_s=2)
+    house.stop(server, how="kill")
+    house.run(15)
+    assert sorted(house.said()) == alarms(sites[:3])
+    house.run(GOODBYE * 2)
+    assert sorted(house.said()) == alarms(sites)

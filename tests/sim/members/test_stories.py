@@ -314,3 +314,14 @@ def test_the_notice_of_a_paused_machine_comes_when_the_pause_ends():
     assert house.said() == []
     house.world.run(5)
     ends_with(house, "nas is down")
+
+
+def test_another_member_says_that_a_machine_is_back_if_that_never_does():
+    house = House((10, 10))
+    nas = house.boxes[0]
+    house.stop(nas)
+    house.run(20)
+    nas.released = True
+    house.start(nas)
+    house.run(40)
+    ends_with(house, "nas is down, or pi is cut off", "nas is back")

@@ -93,6 +93,18 @@ def test_the_last_requests_of_a_day_go_to_first_alarms_and_are_spread_until_midn
     cluster.wait_for(alarm, 10)
 
 
+def test_on_a_spent_day_a_machines_notice_goes_at_once_and_a_first_alarm_at_midnight(monkeypatch):
+    cluster, host = spend(monkeypatch, 17)
+    cluster.skip(DAY_S / 2)
+    for n in range(4):
+        cluster.wait_for(cluster.post(host, "down", "nodes", series=f"nas{n}", tags=DOWN_TAG), 5)
+    alarm = cluster.post(host, "failed", "jobs", series="last", tags=FAILED_TAG)
+    cluster.run(10)
+    assert host.view().reason is Reason.DAILY_LIMIT
+    cluster.skip(DAY_S / 2)
+    cluster.wait_for(alarm, 10)
+
+
 @pytest.mark.heavy
 def test_days_of_flood_and_heartbeats_stay_under_the_250_of_ntfy_sh(monkeypatch):
     idle_rarely(monkeypatch, 600.0)

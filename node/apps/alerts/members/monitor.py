@@ -134,6 +134,8 @@ class Monitor:
         self._is_cut_off = False  # This node reaches nobody, and has written an absence about itself.
         # Since when a notice has been due while this node waits for its peers, or infinity.
         self._waiting_since_s = inf
+        self._waiting_ids: set[str] = set()  # the members whose notices wait so
+        self._comparing_since_s = inf  # since when comparisons have held up the end of an absence
         self._lag_s = 0.0  # how long after its due time this node takes a step
 
     @property
@@ -173,11 +175,15 @@ class Monitor:
             changes += self._end_own_absences(own, contacts, now)
         changes += self._answer_for_others(others, contacts, now)
         due_times_ms: list[int] = []
+        waited, self._waiting_ids = self._waiting_ids, set()
         for id, proposed in self._overdue(missing, others, contacts, now):
             written, due_ms = self._report(id, proposed, contacts, now)
             changes += written
             if due_ms is not None:
                 due_times_ms.append(due_ms)
+            # The wait goes on while a stale absence is written anew. With a short TTL, it would never end.
+            if due_ms is not None or (id in waited and self._read(NOTICE, id) is None):
+                self._waiting_ids.add(id)
         inputs: list[io.Input] = []
         if changes:
             inputs.append(io.ChangeTable(REGISTRY_FEATURE, changes))
@@ -188,8 +194,9 @@ class Monitor:
 
     def _ask_peers(self, due_times_ms: list[int], contacts: Contacts, now: Now) -> io.Probe | None:
         """Return what to ask the peers, for the notices with these due times that wait for them."""
-        if not due_times_ms:
+        if not self._waiting_ids:
             self._waiting_since_s = inf
+        if not due_times_ms:
             return None
         self._waiting_since_s = max(min(self._waiting_since_s, now.s), contacts.slept_s)
         return firing.probe(contacts, now, min(due_times_ms), self._waiting_since_s)
@@ -410,10 +417,7 @@ class Monitor:
         draft = new_disk_notice(old, name, replacement.at, stamp_after(last_ms, now.wall_ms))
         if reported is not None and self._admission.holds(draft.id, now.wall_ms):
             return None  # An observer has rung since then, which needs an answer of its own.
-        if any(peer.comparing for peer in contacts.peers):
-            self._wake_in(POLL_S)
-            return []
-        if not self._store(draft, now):
+        if self._waits_for_comparison(contacts, now) or not self._store(draft, now):
             return []
         # The version marks this as done, also if the clock was set back since the replacement.
         return [self._table.tombstone(key, max(draft.time_stamp, replacement.at))]
@@ -426,10 +430,7 @@ class Monitor:
     def _end_absence(self, id: str, contacts: Contacts, now: Now) -> list[RegistryEntry]:
         """Return the tombstones that end an absence, after storing the answer to its notice."""
         kinds = [kind for kind in (ABSENCE, NOTICE) if id in self._table.of_kind(kind)]
-        if not kinds:
-            return []
-        if any(peer.comparing for peer in contacts.peers):  # a later notice may be on its way
-            self._wake_in(POLL_S)
+        if not kinds or self._waits_for_comparison(contacts, now):
             return []
         time_ms = now.wall_ms
         reported = self._read(NOTICE, id)
@@ -440,6 +441,19 @@ class Monitor:
                 return []
             time_ms = draft.time_stamp
         return [self._table.tombstone(f"{kind}/{id}", time_ms) for kind in kinds]
+
+    def _waits_for_comparison(self, contacts: Contacts, now: Now) -> bool:
+        """Return whether to wait for a later notice that may be on its way. If so, ask for a tick.
+
+        The wait has a limit, because a comparison may never end. A notice that comes later is answered too.
+        """
+        self._comparing_since_s = min(self._comparing_since_s, now.s)
+        is_comparing = any(peer.comparing for peer in contacts.peers)
+        if is_comparing and now.s < self._comparing_since_s + firing.WAITING_S_MAX:
+            self._wake_in(POLL_S)
+            return True
+        self._comparing_since_s = inf
+        return False
 
     def _answer_for_others(
         self, others: Sequence[Machine], contacts: Contacts, now: Now

@@ -39,8 +39,10 @@ class Disk:
         self.has_saved_first |= not self.requests
 
 
-@pytest.mark.heavy_after_first
-@pytest.mark.parametrize(("fault", "save_s"), [("is slow", 600), ("fails", 600), ("hangs", 0.1)])
+@pytest.mark.parametrize(
+    ("fault", "save_s"),
+    [("is slow", 600), ("hangs", 0.1), pytest.param("fails", 600, marks=pytest.mark.heavy)],
+)
 async def test_an_alert_waits_only_for_a_disk_that_works(receiver, monkeypatch, fault, save_s):  # noqa: F811
     monkeypatch.setattr(driver, "SAVE_S", save_s)
     node = make_node(peer="127.0.0.1:0")
