@@ -150,7 +150,7 @@ async def test_a_slow_client_learns_how_many_notices_it_missed() -> None:
 async def test_a_prefix_that_matches_a_random_id_shows_no_event_about_a_value_of_another_name() -> None:
     node = make_node()
     chunks = ChunkCache(node)
-    feed = Feed(chunks, Position(), "hosts/a", NdjsonEncoding(), readable=("hosts/a",))
+    feed = Feed(chunks, Position(), "hosts/a", NdjsonEncoding(), readable=("all/", "hosts/a"))
     for id, series in (("hosts/a1", "alfa"), ("hosts/a2", "zeta")):
         (posted,) = node.submit_many([PostedRecord("x", id, None, {"series": series})])
         chunks.notices.add([RecordExpired(posted.record), RecordSuperseded(posted.record, posted.record)])

@@ -165,6 +165,21 @@ async def test_a_full_disk_does_not_confirm_until_it_has_room(start, monkeypatch
         assert await a.tokens.revoke("oncall") == Confirmation(("a", "b"), saved=True, has_disk=True)
 
 
+async def test_a_peer_that_has_missed_one_of_many_revocations_is_unconfirmed(start, monkeypatch):
+    monkeypatch.setattr("cluster.tokens.service.POLL_KEYS_MAX", 1)
+    twin = replace(ONCALL, key=key_of("twin"))
+    async with start("a") as a, start("b", a) as b:
+        for entry in (ONCALL, twin):
+            await a.tokens.add(entry)
+        table, missed = b.cluster.engine.tokens.table, a.tokens.named("oncall")[-1]
+        merge = table.merge
+        monkeypatch.setattr(
+            table, "merge", lambda entry, **how: entry.key != missed.key and merge(entry, **how)
+        )
+        monkeypatch.setattr(service, "CONFIRM_S", 0.2)
+        assert (await a.tokens.revoke("oncall")).unconfirmed == ("b",)
+
+
 async def test_a_silent_peer_is_unconfirmed(start, monkeypatch):
     monkeypatch.setattr(service, "CONFIRM_S", 0.1)
     async with start("a") as a, start("b", a) as b:

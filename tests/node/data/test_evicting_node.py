@@ -6,8 +6,8 @@ import pytest
 
 from cluster.links.outbox import Outbox
 from cluster.protocol.codec import encode_push
-from eventbus import RecordLost
-from storage import StoreLimits, open_store
+from eventbus import RecordLost, RecordStored
+from storage import StoreLimits, StoreUnreadable, open_store
 from tests.node.data.clocks import HOUR_MS, YEARS_MS, Clock, nodes, until
 from tests.storage.journals import evict
 from tests.storage.reads import Reads
@@ -46,6 +46,29 @@ async def test_records_of_a_clock_that_was_ahead_are_stamped_again_in_order(tmp_
         peer = await start(join=node)
         await until(lambda: len(peer) == len(IDS))
         assert [record.id for record in peer.page(b"", 100)] == IDS
+
+
+async def test_the_trouble_of_a_disk_ends_when_it_can_be_read_again(tmp_path, store):
+    async with nodes(tmp_path) as start:
+        fill(node := await start(store=store))
+        (reads := Reads(store)).fail()
+        with pytest.raises(StoreUnreadable):
+            node.get(IDS[0])
+        assert store.read_error
+        reads.mend()
+        await until(lambda: not store.read_error)
+
+
+async def test_listeners_hear_of_restored_records_that_lie_in_the_future(tmp_path, store):
+    async with nodes(tmp_path) as start:
+        records = fill(node := await start(store=store))
+        node.clock.offset_ms = YEARS_MS
+        await until(lambda: len(node) == 0)
+        events = []
+        node.bus.listen(events.extend)
+        node.clock.offset_ms = -HOUR_MS // 2
+        await until(lambda: len(node) == len(records))
+        assert [event.record for event in events if type(event) is RecordStored] == records
 
 
 async def test_records_expire_on_a_dead_disk_and_return_with_the_right_clock(tmp_path, store):

@@ -108,3 +108,11 @@ def test_a_start_with_a_wrong_key_after_a_crash_loses_nothing_of_the_log(tmp_pat
     saved.append(REGISTRY[2:])
     assert start(tmp_path, "two") == []
     assert start(tmp_path, "one") == REGISTRY
+
+
+def test_a_known_loss_does_not_hide_a_later_one_of_unknown_entries(folder):
+    (folder / "registry-loss.json").write_bytes((DATA / "registry-loss-v1.txt").read_bytes())
+    (folder / "registry.jsonl").write_bytes(b"damaged")
+    saved = SavedRegistry(folder, "one".split)
+    saved.read()
+    assert saved.loss == Loss(frozenset({Mark(7, 8)}), has_unknown=True)

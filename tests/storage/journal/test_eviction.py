@@ -308,12 +308,15 @@ def test_an_unreadable_disk_gives_errors_and_loses_nothing(store, monkeypatch):
     assert not store.rows.trouble
 
 
-def test_a_tombstone_replaces_an_unreadable_text(store):
+def test_a_tombstone_replaces_an_unreadable_text(tmp_path):
     tombstone = make_record(200, "", "t1/7")
-    (reads := Reads(store)).fail()
-    add(store, tombstone)
-    reads.mend()
-    assert held(store) == [*RECORDS[:7], *RECORDS[8:], tombstone]
+    create_journal(tmp_path / "journal.sqlite", RECORDS)
+    with closing(open_journal(tmp_path, limits=NO_MEMORY)) as store:
+        (reads := Reads(store)).fail()
+        add(store, tombstone)
+        reads.mend()
+        assert held(store) == [*RECORDS[:7], *RECORDS[8:], tombstone]
+    assert not any(b"text 007" in path.read_bytes() for path in tmp_path.glob("journal*"))
 
 
 def test_unreadable_records_expire_and_leave_the_disk(tmp_path, monkeypatch):

@@ -126,3 +126,13 @@ async def test_a_name_without_a_topic_gets_no_warning_if_a_destination_takes_its
         it.node.forwarder.follow(has_key=True)
         assert b"no phone" not in (await it.ask(ADMIN, "PUT /v1/series/logrotate?in=1h&back=b", "x")).body
         assert b"no phone" in (await it.ask(ADMIN, "PUT /v1/series/scrub?in=1h&back=b", "x")).body
+
+
+async def test_a_change_of_a_destination_is_not_acknowledged_while_it_cannot_be_saved(key_file, monkeypatch):
+    async def cannot():
+        return "the disk is full"
+
+    async with site(key_file=key_file) as it:
+        monkeypatch.setattr(it.node.cluster.registry, "wait_until_saved", cannot)
+        assert await it.status(ADMIN, "PUT /v1/notify/hook", RULE) == 507
+        assert await it.status(ADMIN, "DELETE /v1/notify/hook") == 507

@@ -1,5 +1,6 @@
 """Plans on one node, with a clock that the test sets. tests/sim runs the rule in clusters."""
 
+from contextlib import closing
 from math import inf
 
 import pytest
@@ -10,7 +11,8 @@ from eventbus import RecordStored
 from node.admission import PostedRecord, PostResult, Submission, is_hidden
 from node.apps.alerts.plans.plan import TEXT_BYTES_MAX, Lifetimes, StoredPlan, draft_of, read_plan
 from node.apps.alerts.scheduling.results import Scheduled
-from storage import StoreLimits
+from storage import StoreLimits, open_store
+from storage.journal.file import create_journal
 from tests.node.admissions import MINUTE_MS, T0, TTL_MS
 from tests.node.apps.alerts.plans.host import ALONE, HOUR_MS, NAME, Host
 from tests.node.apps.values.histories import history_of
@@ -276,3 +278,26 @@ def test_a_message_that_two_nodes_took_across_a_cut_comes_once(heals_ms, set_lat
             host.tick(MINUTE_MS)
     assert [sorted(host.shown()) for host in (a, b)] == [["bins", *["done"] * set_later]] * 2
     assert [host.scheduler.totals[key] for host in (a, b) for key in ("missed", "withdrawn")] == [0] * 4
+
+
+def test_a_plan_that_a_start_has_no_room_for_still_fires(tmp_path):
+    first = Host()
+    first.post("log")
+    first.tick(1)
+    first.expect()
+    create_journal(tmp_path / "journal.sqlite", first.records())
+    with closing(open_store(TTL_MS, StoreLimits(records_max=1), tmp_path, first.wall_ms)) as store:
+        assert store.report.left_out
+        host = Host(wall_ms=first.wall_ms)
+        host.start(store.report.take_expired_plans())
+    host.tick()
+    host.tick(2 * MINUTE_MS)
+    assert host.shown() == ["alarm"]
+
+
+def test_a_value_follows_the_newest_one_of_a_clock_that_was_ahead_although_its_name_has_no_plan():
+    host = Host()
+    for text, host.wall_ms in (("old", T0 + 5_000), ("new", T0)):
+        post = PostedRecord(text, f"home/{text}", None, {"series": "heat"})
+        host.admission.submit_many([post], host.wall_ms)
+    assert host.values.newest("home/heat").raw == "new"
