@@ -2,7 +2,8 @@
 
 The client knows how long ago the call was, and subtracts that from the node's clock. The node read its clock
 before its answer arrived, so the result is too early by that delay, and never too late. Records that the node
-holds with an earlier time stamp are old. Whatever arrives after the first contact is new.
+holds with an earlier time stamp are old. What arrives after the first contact is new, unless it is stamped
+more than `BEFORE_NOW_MS` before the start.
 """
 
 import math
