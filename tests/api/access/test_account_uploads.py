@@ -17,7 +17,6 @@ async def test_an_account_cannot_take_the_name_of_a_value(query):
         assert await status(node, "POST", "/upload/film", session, FORM, body=form("f")) == 201
 
 
-@pytest.mark.heavy
 async def test_the_video_site_makes_versions_but_not_for_accounts():
     other = form("f").replace(b"bytes", b"other")
     async with closed() as node:

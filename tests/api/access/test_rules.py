@@ -97,6 +97,7 @@ def code(
         ("Basic \xe2\x98", None),
         ("Basic =", None),
         ("Digest pen", None),
+        (basic("ann:p:w").replace("Basic", "Digest"), None),
         ("pen", None),
         ("", None),
     ],
@@ -105,6 +106,11 @@ def test_credentials_are_good_for_what_was_set_and_nothing_else(given: str, righ
     """Valid are user and password, also as a Bearer token, and a token as Bearer or as a password. Apps such
     as ntfy insist on a user name, so it may be any."""
     assert FULL.right_of(given.encode("latin-1")) == right
+
+
+@pytest.mark.parametrize("known", [FULL, READERS], ids=["all secrets", "only a read token"])
+def test_the_read_token_makes_no_publisher_at_the_old_websocket(known: Credentials) -> None:
+    assert not Access(credentials=known).is_publisher([(b"authorization", b"Bearer eye")])
 
 
 @pytest.mark.parametrize("given", ["Bearer ", basic(":"), basic("ann:"), basic("ann:p")])

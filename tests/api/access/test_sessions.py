@@ -1,6 +1,7 @@
 """The pages' cookie, and the accounts of the legacy video site."""
 
 import json
+from dataclasses import replace
 
 import pytest
 import trio
@@ -56,7 +57,6 @@ async def test_a_login_with_the_wrong_field_is_told_what_to_send():
     assert '`secret`; send {"secret": "TOKEN"}' in json.loads(refused.body)["detail"]
 
 
-@pytest.mark.heavy
 async def test_a_cookie_has_the_rights_of_its_secret():
     async with closed() as node:
         post(node.node, "x", "b/1")
@@ -113,6 +113,10 @@ async def test_other_sites_and_ports_cannot_use_the_cookie():
             assert await status(node, "GET", path, jar, "Sec-Fetch-Site: same-origin") == 401
         for header in (other, "Sec-Fetch-Site: same-site"):
             assert await status(node, "GET", "/v1/records", jar, header) == 401
+        assert await status(node, "GET", "/v1/ping/job?create=1", jar, "Sec-Fetch-Site: none") == 401
+        as_form = "Sec-Fetch-Site: same-site", "Sec-Fetch-Dest: document"
+        assert await status(node, "POST", "/a", jar, *as_form) == 401
+        assert await status(node, "GET", "/v1/records", jar, *as_form) == 200  # a link
         assert await status(node, "GET", "/v1/records", jar.replace("dayfly=", "dayfly-81=")) == 401
         assert len(node.node) == 0
         assert await status(node, "POST", "/a", jar, "Origin: http://127.0.0.1") == 200
@@ -121,7 +125,6 @@ async def test_other_sites_and_ports_cannot_use_the_cookie():
         assert secure.endswith("; Secure")
 
 
-@pytest.mark.heavy
 async def test_a_session_ends_when_idle_or_old(skip):
     async with closed() as node:
         idle = used = cookie(await log_in(node, TOKEN))
@@ -139,7 +142,6 @@ async def test_a_session_ends_when_idle_or_old(skip):
         assert (await feed.closed())[0] == 1008
 
 
-@pytest.mark.heavy
 async def test_a_session_outlives_the_node_but_not_its_secret(tmp_path, monkeypatch):
     """Logging out does not end a stolen copy of a session. Ending its secret does."""
     monkeypatch.setattr("node.data.saved_secret.state_folder", lambda: tmp_path)
@@ -155,7 +157,6 @@ async def test_a_session_outlives_the_node_but_not_its_secret(tmp_path, monkeypa
         assert await who(node, named) == "expired"
 
 
-@pytest.mark.heavy
 async def test_an_account_uploads_and_watches_videos_for_30_minutes(skip):
     async with closed() as node:
         for headers in ((), ("Authorization: Bearer sesame",), ("Authorization: Bearer wrong",)):
@@ -192,6 +193,7 @@ async def test_an_account_uploads_and_watches_videos_for_30_minutes(skip):
             "GET /v1/files",
             "POST /a",
             "POST /upload/a/c",
+            "PUT /v1/files/film",
             "DELETE /v1/files/film",
         ):
             assert [await status(node, *request.split(), sent) for sent in (session, jar)] == [403, 403]
@@ -202,6 +204,8 @@ async def test_an_account_uploads_and_watches_videos_for_30_minutes(skip):
         session = f"X-Session-Id: {(await site(node, '/user/bob', 'bob', 'hunter2'))[1]}"
         await node.node.tokens.revoke("bob")
         assert await status(node, "GET", "/videos/film", session) == 401
+        node.node.tokens.set_local([replace(entry, key=key_of("expired"), expires_ms=1)])
+        assert await site(node, "/user/bob", "bob", "hunter2") == (401, "002")
 
 
 @pytest.mark.heavy
@@ -266,3 +270,51 @@ async def test_parallel_guesses_of_a_password_are_limited():
         assert (await log_in(node, TOKEN)).status == 200
     assert 10 <= seen.count(401) <= 12
     assert set(seen) - {503} == {401, 429}
+
+
+async def test_no_kind_of_secret_is_taken_unencrypted_by_a_node_that_refuses_that():
+    async with closed() as node:
+        session, jar = await account(node), cookie(await log_in(node, "sesame"))
+        node.access.unencrypted.refuses = True
+        for scheme, is_refused in (("http", True), ("https", False)):
+            proxied = "X-Forwarded-For: 192.0.2.1", f"X-Forwarded-Proto: {scheme}"
+            answers = [
+                await log_in(node, "hunter2", *proxied, user="bob"),
+                await ask(node, "POST", "/upload/film", session, FORM, *proxied, body=form("f")),
+                await ask(node, "GET", "/v1/records", jar, *proxied),
+                await ask(node, "GET", "/v1/records", ADMIN, *proxied),
+                await ask(node, "GET", "/v1/admin/tokens", ADMIN, *proxied),
+            ]
+            assert [answer.status == 403 for answer in answers] == [is_refused] * 5
+
+
+async def test_guesses_of_a_password_are_limited_also_if_they_come_at_once(monkeypatch):
+    seen = []
+
+    async def guess():
+        seen.append((await log_in(node, "guess", user="bob")).status)
+
+    monkeypatch.setattr("api.access.rules.GUESSES_BURST", 1)
+    monkeypatch.setattr("api.access.rules.GUESSES_PER_S", 1e-6)
+    async with closed() as node:
+        await account(node)
+        async with trio.open_nursery() as nursery:
+            for _ in range(4):
+                nursery.start_soon(guess)
+        assert (await log_in(node, "hunter2", user="bob")).status == 429
+        assert (await log_in(node, "sesame")).status == 429
+    assert sorted(seen) == [401, 429, 429, 429]
+
+
+async def test_a_stranger_s_body_is_read_only_if_it_is_as_small_as_a_login():
+    head = "POST {} HTTP/1.1\r\nHost: 127.0.0.1\r\nExpect: 100-continue\r\nContent-Length: 5000\r\n\r\n"
+    async with closed() as node:
+        for path, expected in (("/user/bob", 401), ("/v1/session", 413)):
+            client = await node.server.client()
+            await client.say(head.format(path).encode())
+            assert (await client.until(b"\r\n")).startswith(b"HTTP/1.1 %d " % expected)
+
+
+async def test_an_open_node_gives_no_cookie_for_an_unknown_secret():
+    async with live() as node:
+        assert (await log_in(node, "anything")).status == 401

@@ -1,6 +1,8 @@
 """The ways around a prefix that files, jobs, WebSockets, ntfy and Redis could offer."""
 
 import json
+import re
+import ssl
 import subprocess
 from base64 import b64encode
 from functools import partial
@@ -26,7 +28,9 @@ from tests.api.access.endpoints import (
     request,
 )
 from tests.api.rawhttp import eventually, frame
+from tests.certificates import make_certificate
 from tests.clips import clip
+from tests.cluster.peer import config, running
 from tests.foreign import need, python
 from validator.manifest import FILE_TYPE
 
@@ -35,8 +39,8 @@ IN, JSON = ("in/",), "Content-Type: application/json"
 
 @pytest.fixture
 async def endpoints():
-    async with private_node() as running:
-        yield running
+    async with private_node() as started:
+        yield started
 
 
 def ids(endpoints):
@@ -74,11 +78,11 @@ async def test_a_job_by_name_takes_the_token_s_own_file_and_shows_it_only_to_rea
     for id in ("in/a.bin", "secret/a.bin"):
         await endpoints.json(f"PUT /v1/files/{id}", ADMIN, id.encode())
     token = await endpoints.token(post=IN, encode=True)
-    assert (await endpoints.json("POST /v1/jobs", token, b'{"file_path": "a.bin"}', JSON))["id"] == ""
+    answer = await endpoints.ask("POST /v1/jobs", token, b'{"file_path": "a.bin"}', JSON)
+    assert (json.loads(answer.body)["id"], answer.headers.get("location")) == ("", None)
     assert [job["id"] for job in (await endpoints.json("GET /v1/jobs", ADMIN))["jobs"]] == ["in/a.bin"]
 
 
-@pytest.mark.heavy
 async def test_only_a_token_with_the_extra_right_reaches_ffmpeg(endpoints):
     token = await endpoints.token(read=ALL, post=IN)
     await endpoints.json("PUT /v1/files/in/put.mp4", token, b"1")
@@ -160,17 +164,20 @@ async def test_a_file_cannot_become_the_value_of_a_foreign_name(endpoints):
     token = await endpoints.token(post=("in/a",))
     assert (await endpoints.ask("PUT /v1/files/in/a1", token, b"x", "Dayfly-Series: b")).status == 403
     assert (await endpoints.ask("PUT /v1/files/in/a1", token, b"x", "Dayfly-Series: a")).status == 201
+    # The ids of later versions would be `in/` and random letters.
+    assert (await endpoints.ask("PUT /v1/files/in/a2?version=1", token, b"x")).status == 403
+    assert (await endpoints.ask("POST /upload/in/a2?version=1", token, form("a"), FORM)).status == 201
 
 
 async def test_an_upload_belongs_to_its_creator(endpoints):
     own, twin = await endpoints.token(post=IN), await endpoints.token(post=IN)
     path = (await endpoints.ask("POST /v1/uploads", own, b"", *TUS, "Upload-Length: 2")).headers["location"]
-    running = await endpoints.server.client()
-    await running.say(request(f"PATCH {path}", own, b"a", *PATCH, "Upload-Offset: 0", length=2))
+    sender = await endpoints.server.client()
+    await sender.say(request(f"PATCH {path}", own, b"a", *PATCH, "Upload-Offset: 0", length=2))
     await eventually(lambda: next(iter(endpoints.node.uploads.resumable.values())).is_open)
     for method in ("HEAD", "PATCH", "DELETE"):
         assert (await endpoints.ask(f"{method} {path}", twin, b"", *PATCH, "Upload-Offset: 0")).status == 404
-    assert (await running.ask(b"b")).status == 204  # the other token has not even interrupted it
+    assert (await sender.ask(b"b")).status == 204  # the other token has not even interrupted it
 
 
 @pytest.mark.heavy
@@ -185,6 +192,55 @@ async def test_a_token_that_only_posts_never_listens(endpoints):
     assert (await old.closed())[0] == 1000  # and no record came before it
     socket = await endpoints.websocket("/v1/ws", *bearer(token))
     assert (await socket.ask(op="subscribe", since="all"))["status"] == 403
+
+
+async def test_an_anonymous_client_cannot_touch_the_upload_of_a_secret_from_a_flag(endpoints):
+    await endpoints.token("everybody", post=IN, anonymous=True)
+    begun = await endpoints.ask("POST /v1/uploads?id=in/a", ADMIN, b"", *TUS, "Upload-Length: 2")
+    line = f"DELETE {begun.headers['location']}"
+    assert [(await endpoints.ask(line, token, b"", *TUS)).status for token in ("", ADMIN)] == [404, 204]
+
+
+async def test_a_token_that_only_posts_does_not_learn_when_the_files_of_a_folder_end(endpoints):
+    await endpoints.json("PUT /v1/files/in/a", ADMIN, b"x")
+    tokens = await endpoints.token(post=IN), await endpoints.token(post=IN, read=IN)
+    receipts = [await endpoints.json("PUT /v1/folders/in/", token, b'{"origin": "o"}') for token in tokens]
+    assert [receipt["expires_at"] > 0 for receipt in receipts] == [False, True]
+
+
+async def test_an_index_lists_no_file_beyond_a_long_prefix(endpoints):
+    """Only the first 200 bytes of an id must match the folder's prefix."""
+    own, other = (f"{'a' * 200}/{last}/" for last in ("own", "other"))
+    token = await endpoints.token(post=(own,))
+    for prefix, status in ((own, 200), (other, 403)):
+        file = {"path": "a", "id": f"{prefix}a", "size": 0, "sha256": sha256().hexdigest()}
+        index = json.dumps({"origin": "o", "files": [file]}).encode()
+        assert (await endpoints.ask(f"PUT /v1/folders/{own}", token, index)).status == status
+
+
+async def test_the_steps_for_a_phone_name_no_topic_peer_or_path_that_the_client_may_not_know(tmp_path):
+    certificate, key = make_certificate(tmp_path)
+    der = ssl.PEM_cert_to_DER_cert(certificate.read_text())
+    files = {"http_cert": str(certificate.rename(tmp_path / "https.crt")), "http_key": str(key)}
+    async with private_node(public_url="https://node.test:8080", cluster="peer-test", **files) as endpoints:
+        node, limited = endpoints.node, await endpoints.token(read=IN)
+        node.certificate = der
+        await endpoints.token("phone", read=("secret/",))
+        peer = ("key", node.cluster.security.keys[0].line), ("name", "cellar"), ("join", node.peer_address)
+        async with running(config(*peer)):
+            await eventually(lambda: any(each.name for each in node.cluster.status().peers), 60)
+            for token, is_told in ((ADMIN, True), (limited, False)):
+                steps = (await endpoints.ask("GET /v1/phone", token)).body
+                assert [word in steps for word in (b"secret/", b"cellar", b"https.crt")] == [is_told] * 3
+
+
+async def test_a_retraction_does_not_show_a_value_whose_id_alone_matches_a_prefix(endpoints):
+    id = (await endpoints.json("PUT /v1/series/hosts/zeta", ADMIN, b"1"))["id"]
+    token = await endpoints.token(read=(id[:-1],))
+    feeds = [await endpoints.stream("", *bearer(each)) for each in (ADMIN, token)]
+    await endpoints.json("DELETE /v1/series/hosts/zeta", ADMIN)
+    await endpoints.json(f"PUT /v1/records/{id}-plain", ADMIN, b"x")
+    assert [(await feed.event())["id"] == f"{id}-plain" for feed in feeds] == [False, True]
 
 
 async def test_wide_subscriptions_get_only_what_is_readable(endpoints):
@@ -274,7 +330,6 @@ async def test_the_end_of_a_token_cuts_what_is_running(endpoints, end, monkeypat
     assert (ids(endpoints), endpoints.node.uploads.resumable) == (["in/large"], {})
 
 
-@pytest.mark.heavy
 async def test_the_parts_of_an_encoded_video_follow_its_id():
     need("ffmpeg")
     async with private_node(encoders="1") as endpoints:
@@ -289,10 +344,21 @@ async def test_the_parts_of_an_encoded_video_follow_its_id():
         with trio.fail_after(120):
             while (await endpoints.json("GET /v1/videos/in/a.mp4?wait=5s", token))["state"] != "ready":
                 pass
-        for part in ("manifest.mpd", "master.m3u8", "v0.m3u8", "v0.mp4", "poster.jpg"):
+        manifest = (await endpoints.ask("GET /v1/videos/in/a.mp4/manifest.mpd", token)).body.decode()
+        tagged = re.search(r"v0\.mp4\?result=\w+", manifest)[0]
+        for part in ("manifest.mpd", "master.m3u8", "v0.m3u8", "v0.mp4", "poster.jpg", tagged):
             line = f"GET /v1/videos/in/a.mp4/{part}"
             assert [(await endpoints.ask(line, each)).status for each in (token, other)] == [200, 403], part
         assert (await endpoints.json("GET /v1/videos/in/not.mp4", token))["tries"] == []
+
+        # Why a file is no video can tell something about its content.
+        await endpoints.json("PUT /v1/files/in/text.mp4", token, b"no video")
+        with trio.fail_after(120):
+            while (await endpoints.json("GET /v1/videos/in/text.mp4?wait=5s", token))["state"] != "dead":
+                pass
+        for asker, is_told in ((token, True), (await endpoints.token(post=IN, encode=True), False)):
+            refused = await endpoints.ask("POST /v1/jobs", asker, b'{"file_path": "in/text.mp4"}', JSON)
+            assert (refused.status, b"learns why" not in refused.body) == (415, is_told)
 
 
 APPRISE = """

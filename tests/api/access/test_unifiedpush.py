@@ -38,6 +38,8 @@ async def test_a_sender_needs_no_token(path):
 
 async def test_nothing_else_is_let_in():
     async with private_node() as endpoints:
+        other = await endpoints.token(post=("other/",))
+        assert (await endpoints.ask(f"POST /{TOPIC}", other, b"without the entry")).status == 403
         await endpoints.json("POST /v1/admin/tokens", ADMIN, ENTRY, JSON)
         for line, *headers in (
             *((f"POST /{topic}",) for topic in ("uptime", TOPIC[:-1], f"{TOPIC}5", f"{TOPIC}/db", "")),

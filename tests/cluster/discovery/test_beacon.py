@@ -33,7 +33,6 @@ def test_another_cluster_cannot_read_a_beacon(beacon: Beacon) -> None:
     assert OTHERS.decode_other(OURS.encode(Beacon(bytes(16), 1, 1))) == (cluster, Beacon(bytes(16), 1, 1))
 
 
-@pytest.mark.heavy
 @given(beacons, st.integers(0, BEACON_BYTES - 1), st.integers(1, 255))
 def test_a_damaged_beacon_is_dropped(beacon: Beacon, at: int, flip: int) -> None:
     damaged = bytearray(OURS.encode(beacon))

@@ -116,6 +116,11 @@ async def test_of_guests_at_the_same_time_only_one_is_welcome():
     assert sum("already used, by guest" in str(each) for each in outcomes) == 3
 
 
+async def test_the_cluster_key_is_no_invitation():
+    async with inviter() as invite:
+        assert "does not know" in await outcome(Invitation(invite().addresses, KEY))
+
+
 @pytest.mark.parametrize("own", [KEY, ClusterKey(bytes(32))], ids=["member", "stranger"])
 async def test_the_public_name_of_an_invitation_is_not_enough(own, monkeypatch):
     """The server name is visible on the network, so both sides must prove the secret by mutual TLS."""

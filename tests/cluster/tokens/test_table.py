@@ -127,6 +127,13 @@ def test_every_field_survives_the_wire_and_the_disk(tmp_path):
     assert SavedTokens(tmp_path).path.stat().st_mode & 0o077 == 0
 
 
+def test_of_the_saved_tokens_only_revocations_enter_another_cluster(tmp_path: Path):
+    revoked = replace(B, revoked=True)
+    SavedTokens(tmp_path, lambda: ["one"]).write([A, revoked])
+    assert SavedTokens(tmp_path, lambda: ["two", "one"]).read() == [A, revoked]
+    assert SavedTokens(tmp_path, lambda: ["three"]).read() == [revoked]
+
+
 def test_the_first_format_opens_whole(tmp_path):
     SavedTokens(tmp_path).path.write_bytes((DATA / "tokens-v1.jsonl").read_bytes())
     assert SavedTokens(tmp_path).read() == TOKENS

@@ -84,7 +84,6 @@ def test_reload_tells_the_real_result_and_stop_removes_the_file(keys, reload):
         assert local.token not in node.log.read_text() + repr(local)
 
 
-@pytest.mark.heavy
 def test_the_token_goes_to_no_other_program_and_loopback_gives_no_right():
     with lone_node() as node:
         assert node.ask("POST", "/v1/admin/stop").status == 401
@@ -138,7 +137,6 @@ def test_a_node_that_cannot_write_its_file_warns_and_writes_it_later(state, keys
         assert reload().code == 0
 
 
-@pytest.mark.heavy
 def test_https_trusts_exactly_the_certificate_of_the_node(tmp_path, keys, reload):
     pem = tmp_path / "node.pem"
     make = f"openssl req -x509 -newkey ed25519 -nodes -subj /CN=example.org -keyout {pem} -out {pem}"

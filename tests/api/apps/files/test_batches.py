@@ -129,7 +129,6 @@ async def test_a_batch_stops_exactly_at_the_most_files(running, monkeypatch):
         assert client.node.get("c") is None
 
 
-@pytest.mark.heavy
 async def test_a_batch_has_no_video_encoded_for_a_token_without_that_right(running):
     async with running() as client:
         await client.batch(entry("b/film.mp4", b"film"))

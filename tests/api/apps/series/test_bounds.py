@@ -33,14 +33,13 @@ async def test_a_failure_whose_output_is_retracted_during_a_pause_is_posted_with
         assert b"hunter2" not in (await it.ask("GET /v1/checks/a/b", ADMIN)).body
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize(
     "line", ["GET /v1/records", "GET /v1/records?newest=1", "POST /listAllRecentData", "GET /v1/records/{id}"]
 )
 async def test_a_value_stays_hidden_from_a_token_whose_prefix_matches_only_its_id(line):
     async with private_node() as it:
         id = (await it.json("PUT /v1/series/hosts/zeta", ADMIN, b"hunter2"))["id"]
-        token = await it.token(read=(id[: len("hosts/") + 2],))
+        token = await it.token(read=(id[:-1],))
         assert b"hunter2" in (await it.ask(line.format(id=id), ADMIN)).body
         assert b"hunter2" not in (await it.ask(line.format(id=id), token)).body
         assert (await it.json("GET /v1/topics", token))["records"] == 0
