@@ -4,6 +4,7 @@ Each has a folder `KIND-RANDOM`, where KIND is a blob's content hash. Paths neve
 chose, and are never reused.
 
 The quota counts the sizes of files. The disk's reserve counts what they spend: also blocks and inodes.
+On ext4, a tiny file takes 8 KiB and three inodes.
 """
 
 import os

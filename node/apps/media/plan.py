@@ -8,6 +8,11 @@ The arguments also even out what players handle badly:
 - Gaps of more than 0.1 s in the sound become silence.
 - Full-range colours become limited range. Colours without a label are labelled as BT.709 from 720 lines on,
   and else as BT.601.
+- If the colour matrix changes, one matrix is used throughout, so the colours of the other parts shift.
+- If the aspect ratio changes, the first is kept, and later parts get black bars. With ffmpeg 9, a change of
+  the pixel aspect ratio alone is not followed.
+- If the picture begins after the sound, its first frame is shown until then. ffmpeg holds the sound before
+  that frame in memory.
 """
 
 import math

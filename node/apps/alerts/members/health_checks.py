@@ -132,7 +132,10 @@ class StoreCheck:
             self._warning = ""
 
     def _forecast(self, used: float, now: Now) -> None:
-        """Say when a nearly full store will be full, anew each `NEARLY_FULL_S`: each text is replicated."""
+        """Say when a nearly full store will be full, anew each `NEARLY_FULL_S`: each text is replicated.
+
+        It says so only if the growth of the last ten minutes would fill the store within a day.
+        """
         measured_s, before = self._measured
         if self._nearly_full_s >= now.s:
             self._measured, self._when = (now.s, used), _IF_IT_GROWS

@@ -7,6 +7,8 @@ which says nothing about them. So they are *out of sight*, and do not count, whi
 - The relay is watched and still missing, so its own alarm stands for theirs.
 - This node saw the relay go, and has not slept since then.
 - None of them is back, which would show that another path leads there.
+
+The relay need not be this node's own peer. In the line pi1, nas1, nas2, pi2, nas2 is a relay for pi1 too.
 """
 
 from collections.abc import Sequence

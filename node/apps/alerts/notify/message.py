@@ -172,7 +172,8 @@ def _substitutes(messages: Sequence[Message], count: int) -> tuple[str, ...]:
     """Return a list of the names with the first words of each post, and then one of the names alone.
 
     A post's name may be a random id, which tells a person nothing. If all names fit, the words get only the
-    room that the names leave.
+    room that the names leave. That is next to none for about 20 to 27 posts with random ids, and for about
+    28 to 47 with the shorter ids of ntfy's routes.
     """
     chars_max = TEXT_CHARS_MAX - _LAST_LINE_CHARS
     names = [_name_and_state(message) for message in messages]

@@ -2,7 +2,7 @@
 
 A sender waits for its turn before it chooses a job. So the wait is no failure and counts against no timeout,
 and the job leaves out what was retracted or sent by another node meanwhile. A silent service holds its turn
-until the read times out, after 15 s.
+until the read times out, after 15 s. `notify add` and `notify test` wait too, but get the next turn.
 """
 
 from collections.abc import Callable
