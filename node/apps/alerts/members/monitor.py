@@ -174,6 +174,8 @@ class Monitor:
         if contacts.peers or not missing:
             changes += self._end_own_absences(own, contacts, now)
         changes += self._answer_for_others(others, contacts, now)
+        if self.wait_s > POLL_S:  # No end of an absence waits for a comparison any more.
+            self._comparing_since_s = inf
         due_times_ms: list[int] = []
         waited, self._waiting_ids = self._waiting_ids, set()
         for id, proposed in self._overdue(missing, others, contacts, now):
@@ -449,11 +451,10 @@ class Monitor:
         """
         self._comparing_since_s = min(self._comparing_since_s, now.s)
         is_comparing = any(peer.comparing for peer in contacts.peers)
-        if is_comparing and now.s < self._comparing_since_s + firing.WAITING_S_MAX:
-            self._wake_in(POLL_S)
-            return True
-        self._comparing_since_s = inf
-        return False
+        if not is_comparing or now.s >= self._comparing_since_s + firing.WAITING_S_MAX:
+            return False
+        self._wake_in(POLL_S)
+        return True
 
     def _answer_for_others(
         self, others: Sequence[Machine], contacts: Contacts, now: Now
