@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from node.apps.alerts.checks.messages import back_text
+from node.apps.alerts.plans.firing import is_awake
 from node.delivery.failure import Failure
 from tests.sim import checks
 from tests.sim.lasting.cluster import DAY_S, every
@@ -16,6 +17,7 @@ from tests.sim.notify.cluster import NTFY, WEBHOOK
 from tests.sim.notify.house import House
 from tests.sim.star import house_walls
 from tests.sim.world import Violation
+from validator.series import name_of
 
 STEPS = 10
 STEP_S = 5
@@ -65,6 +67,7 @@ class LastWordRun:
         self._erased = set()  # the nodes whose disks were replaced. A request of theirs may still arrive.
         self._unshared = set()  # the numbers of doubtful messages, until the nodes have linked
         self._never_shared = set()  # those that were still unshared when all records expired
+        self._died_apart = set()  # the nodes whose power was cut in a partition, for longer than the TTL
         self._skipped_ms = 0  # by how much blackouts have moved all clocks
         self.receiver.on_accept = self._note_message
         for name, schedule in self.schedules.items():
@@ -193,6 +196,8 @@ class LastWordRun:
         self._skipped_ms += seconds * 1000
         if seconds > TTL_S:
             self._never_shared |= self._unshared
+            if self._heal in self._ends:
+                self._died_apart.update(hosts)
         for host in hosts:
             self.house.start(host.machine)
 
@@ -220,9 +225,21 @@ class LastWordRun:
             each.machine for each in links if each.alive and self.world.passes(host.address, each.address)
         }
         is_apart = not linked.issuperset(each.machine for each in self._neighbours(host))
-        if is_apart and (self._has_wrong_clock() or self.receiver.loses_answers):
+        if is_apart and (self._has_wrong_clock() or self.receiver.loses_answers or self._is_misordered(host)):
             self._unshared.add(len(self._knowers))
+        if host in self._died_apart:
+            self._never_shared.add(len(self._knowers))
         self._knowers.append(linked if host in self._erased else {host.machine, *linked})
+
+    def _is_misordered(self, host):
+        """Return whether the clocks put the newest message before an earlier one about the same name."""
+        *earlier, newest = self.receiver.got["phone"]
+        names = {name_of(record) for record in newest.records}
+        return any(
+            (each.host.wall_ms() - host.wall_ms()) / 1000 > newest.at_s - each.at_s
+            for each in earlier
+            if not names.isdisjoint(map(name_of, each.records))
+        )
 
     def _has_wrong_clock(self):
         return any(step_ms != self._skipped_ms for step_ms in self.world.steps_ms.values())
@@ -320,28 +337,36 @@ class LateDestinationRun(LastWordRun):
 
     def __init__(self, seed, watch=None):
         super().__init__(seed, watch)
-        self._steps_before_add = self.rng.randrange(2 * STEPS)
+        self._steps_before_add = self.rng.randrange((self.rounds - 1) * STEPS)
         self._open_at_add = None  # the states by name, once the phone is added
 
     def _new_house(self, offsets_ms, url, **options):
         return House(offsets_ms, None, **options)
 
-    def run(self):
-        totals = super().run()
-        assert self._open_at_add is not None, "the phone was never added"
-        return totals
-
     def _act(self):
         self._steps_before_add -= 1
-        self._add_if_due()
+        if self._is_add_due() and self._is_settled():
+            self._add()
         super()._act()
 
-    def _add_if_due(self):
-        if self._open_at_add is not None or self._steps_before_add >= 0 or not self._answering():
-            return
-        if self._heal in self._ends or checks.unlinked(self.world) or self._has_wrong_clock():
-            return
-        host = self._answering()[0]
+    def _wait_for_agreement(self):
+        if self._is_add_due():
+            assert self.world.run_until(self._is_settled, 200, every_s=1.0), "no links"
+            self._add()
+        super()._wait_for_agreement()
+
+    def _is_add_due(self):
+        return self._open_at_add is None and self._steps_before_add < 0
+
+    def _is_settled(self):
+        hosts = self.world.living()
+        if not hosts or self._heal in self._ends or checks.unlinked(self.world) or self._has_wrong_clock():
+            return False
+        # A node that has just started still waits for a machine that is off.
+        return all(is_awake(host.engine.contacts(host.now()), host.now()) for host in hosts)
+
+    def _add(self):
+        host = self.world.living()[0]
         self.world.note("client: add the phone")
         self._open_at_add = {
             name: state
@@ -351,7 +376,6 @@ class LateDestinationRun(LastWordRun):
         self.house.add_rule("phone", self._url)
 
     def _disagreements(self):
-        self._add_if_due()
         hosts = [host for host in self.world.living() if "phone" in host.forwarder.senders]
         if not hosts:  # It is not added yet, or only lost disks and stopped machines know of it.
             return set()
