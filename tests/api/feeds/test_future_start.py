@@ -108,7 +108,9 @@ async def test_old_records_that_a_peer_with_the_same_slow_clock_hands_over_are_n
         node.cluster._start(node.cluster._dial, peer.peer_address)
         await until(lambda: len(node) == 1)
         node.submit("own", "x", None)
-        assert ids(running) == ids(connected(host, str(since))) == {"own"}
+        peer.submit("broadcast", "x", None)
+        await until(lambda: len(node) == 3)
+        assert ids(running) == ids(connected(host, str(since))) == {"own", "broadcast"}
 
 
 async def test_a_post_is_new_for_a_minute_also_if_its_chunk_is_cached():
