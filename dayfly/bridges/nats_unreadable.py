@@ -1,6 +1,7 @@
 """Get a consumer past messages whose subject is not UTF-8.
 
 NATS allows such subjects, but nats-py stops reading its connection at one, and again at each redelivery.
+The messages behind it arrive only when the stream delivers them again.
 JetStream's API returns the same message as JSON, with U+FFFD in place of each invalid byte.
 """
 

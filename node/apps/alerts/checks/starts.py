@@ -9,7 +9,7 @@ ways:
   Of these, only the newest of each check gives a run time.
 
 The record's text is the check's name. Its attribute `title` has the sender, and `tags` has the run's id.
-Release 0.4.0 writes neither.
+Release 0.4.0 writes neither. A crash within 5 s of a start can lose its record.
 
 A start is *open* until its record expires or the history has its end. The history keeps only the last runs.
 So if more runs than that came while this node was not looking, it cannot know, and drops the start.
