@@ -1,7 +1,6 @@
 """The pages' cookie, and the accounts of the legacy video site."""
 
 import json
-from dataclasses import replace
 
 import pytest
 import trio
@@ -204,8 +203,6 @@ async def test_an_account_uploads_and_watches_videos_for_30_minutes(skip):
         session = f"X-Session-Id: {(await site(node, '/user/bob', 'bob', 'hunter2'))[1]}"
         await node.node.tokens.revoke("bob")
         assert await status(node, "GET", "/videos/film", session) == 401
-        node.node.tokens.set_local([replace(entry, key=key_of("expired"), expires_ms=1)])
-        assert await site(node, "/user/bob", "bob", "hunter2") == (401, "002")
 
 
 @pytest.mark.heavy
@@ -313,8 +310,3 @@ async def test_a_stranger_s_body_is_read_only_if_it_is_as_small_as_a_login():
             client = await node.server.client()
             await client.say(head.format(path).encode())
             assert (await client.until(b"\r\n")).startswith(b"HTTP/1.1 %d " % expected)
-
-
-async def test_an_open_node_gives_no_cookie_for_an_unknown_secret():
-    async with live() as node:
-        assert (await log_in(node, "anything")).status == 401

@@ -51,7 +51,7 @@ async def test_a_copied_manifest_gives_no_bytes(endpoints):
     """A manifest yields any file with its hash, so a limited token cannot post one."""
     await endpoints.json("PUT /v1/files/secret/plan", ADMIN, b"the plan")
     copy = {"id": "in/copy", "raw": endpoints.node.get("secret/plan").raw, "attributes": {"type": FILE_TYPE}}
-    token = await endpoints.token(read=IN, post=IN)
+    token = await endpoints.token(read=IN, post=IN, encode=True)
     socket = await endpoints.websocket("/v1/ws", *bearer(token))
     assert (await socket.ask(op="post", **copy))["status"] == 403
     assert (await endpoints.ask("POST /v1/records", token, json.dumps(copy).encode(), JSON)).status == 403
@@ -75,7 +75,7 @@ async def test_a_hash_finds_only_readable_files(endpoints):
 
 
 async def test_a_job_by_name_takes_the_token_s_own_file_and_shows_it_only_to_readers(endpoints):
-    for id in ("in/a.bin", "secret/a.bin"):
+    for id in ("in/a.bin", "secret/a.bin", "a.bin"):
         await endpoints.json(f"PUT /v1/files/{id}", ADMIN, id.encode())
     token = await endpoints.token(post=IN, encode=True)
     answer = await endpoints.ask("POST /v1/jobs", token, b'{"file_path": "a.bin"}', JSON)
@@ -180,7 +180,6 @@ async def test_an_upload_belongs_to_its_creator(endpoints):
     assert (await sender.ask(b"b")).status == 204  # the other token has not even interrupted it
 
 
-@pytest.mark.heavy
 async def test_a_token_that_only_posts_never_listens(endpoints):
     token = await endpoints.token(post=IN)
     old = await endpoints.websocket("/websocket?since=all", *bearer(token))
@@ -265,6 +264,12 @@ async def test_wide_subscriptions_get_only_what_is_readable(endpoints):
     assert (await socket.json())["id"] == "in/a"
 
 
+async def test_a_redis_client_that_does_not_log_in_is_cut(endpoints, monkeypatch):
+    monkeypatch.setattr("api.apps.redis.server.LOGIN_S", 0)
+    async with endpoints.redis() as stranger:
+        assert await stranger.rest() == b""
+
+
 async def test_one_refused_channel_discards_a_transaction(endpoints):
     async with endpoints.redis(await endpoints.token(post=IN)) as client:
         script = ("MULTI",), ("PUBLISH", "in", "x"), ("PUBLISH", "out", "x"), ("EXEC",)
@@ -290,7 +295,7 @@ async def test_the_token_of_an_account_works(endpoints):
     assert (await endpoints.json("GET /v1/account", given["token"]))["username"] == "home"
 
 
-@pytest.mark.heavy
+@pytest.mark.heavy_after_first
 @pytest.mark.parametrize("end", ["revocation", "expiry"])
 async def test_the_end_of_a_token_cuts_what_is_running(endpoints, end, monkeypatch):
     """Nobody stays connected after a revocation or an expiry."""

@@ -79,7 +79,6 @@ async def revoke_during_wait(it):
     it.revoke("poster")
 
 
-@pytest.mark.heavy
 async def test_the_answers_equal_those_of_quart(monkeypatch):
     slow_requests, begin = [], GuardedH11._begin
 

@@ -3,7 +3,9 @@
 import pytest
 
 from api.routes.admin import InviteError
+from cluster.keys.invitation import parse_invitation
 from cluster.links import connector
+from cluster.links.invitations import VERSION, Guest, InvitationRefused, accept_invitation
 from dayfly.running.members import Members
 from node.schema.admin import InviteRequest, RekeyRequest
 from storage.data_dir import replace_file
@@ -18,6 +20,14 @@ async def test_a_link_ends_with_its_key():
         await until(lambda: node.cluster.links, "they are linked")
         node.cluster.use_keys([OTHER_KEY])
         await until(lambda: not node.cluster.links, "the link has ended")
+
+
+async def test_an_invitation_ends_with_its_key():
+    async with running(config(OLD)) as node:
+        invitation = parse_invitation(Members(node).invite(InviteRequest()).line)
+        node.cluster.use_keys([OTHER_KEY])
+        with pytest.raises(InvitationRefused, match="key has changed"):
+            await accept_invitation(invitation, Guest(VERSION, "guest"), node.wall_ms())
 
 
 async def test_a_key_that_is_removed_during_a_handshake_makes_no_link(monkeypatch):

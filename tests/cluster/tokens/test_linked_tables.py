@@ -19,6 +19,7 @@ from cluster.tokens.entry import Entry, key_of
 from cluster.tokens.service import Confirmation, NoTableError, TableError, TableFullError
 from cluster.tokens.table import ENTRIES_MAX, to_wire
 from node.data import saved_tokens
+from node.data.saved_tokens import SavedTokens
 from node.node import Node
 from storage import open_store
 from tests.cluster.peer import ScriptedPeer, config, running, until
@@ -80,7 +81,6 @@ async def test_a_change_is_confirmed_by_name_and_cuts_on_every_node(start):
         assert access == {"b": NodeAccess(anyone_reads=False, anyone_posts=False), "c": NodeAccess()}
 
 
-@pytest.mark.heavy
 async def test_a_node_that_was_off_is_named_and_learns_before_it_is_ready(start):
     """A revoked token does not work on a node that was off, if that node finds a peer."""
     async with start("a") as a:
@@ -241,8 +241,10 @@ async def test_a_nearly_full_table_makes_room_and_confirms_a_revocation(start, m
         assert (await b.tokens.revoke("ci")).confirmed == ("a", "b")
 
 
-async def test_without_a_cluster_key_there_is_no_table():
+async def test_without_a_cluster_key_there_is_no_table(tmp_path):
+    SavedTokens(tmp_path).write([ONCALL])
     async with running(config()) as node:
+        node.tokens.use_disk(SavedTokens(tmp_path))
         for change in (partial(node.tokens.add, ONCALL), partial(node.tokens.revoke, "oncall")):
             with pytest.raises(NoTableError, match="need a cluster key"):
                 await change()

@@ -64,7 +64,6 @@ async def test_a_text_with_a_new_date_in_each_report_gets_no_warning():
         assert "changed the alarm's text" in await warning("no backup")
 
 
-@pytest.mark.heavy
 async def test_a_client_that_may_not_read_learns_no_former_value():
     async with private_node() as it:
         await warning_of_report(it, "in=26h", "Dayfly-Title: secret")

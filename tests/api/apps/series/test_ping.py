@@ -177,6 +177,9 @@ async def test_a_ping_needs_the_right_to_post_and_tells_nothing_of_other_names()
         auth = urlsafe_b64encode(f"Bearer {token}".encode()).decode().rstrip("=")
         assert await ping(it, f"jobs/a/1?auth={auth}", f"{auth} {token}".encode(), token="") == 200
         assert posted(it) == [f"jobs/a failed: exit code 1\n{'*' * len(auth)} {'*' * len(token)}"]
+        assert b"suffix" not in (await it.ask("GET /v1/ping/jobs/typo", token)).body
+        await it.json("DELETE /v1/series/jobs", ADMIN)
+        assert b"has ended" not in (await it.ask("GET /v1/ping/jobs/fail", token)).body
 
 
 async def test_a_failure_has_the_end_of_any_body_without_the_secret(monkeypatch):

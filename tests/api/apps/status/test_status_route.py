@@ -130,7 +130,6 @@ async def test_a_limited_token_learns_nothing_of_the_rest(monkeypatch):
         )
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("path", ["/v1/status", "/v1/warnings"])
 async def test_only_the_administrator_learns_a_destination_from_its_errors(monkeypatch, path):
     url, error = "https://hidden.test", "https://hidden.test answered 503"

@@ -243,6 +243,7 @@ async def test_a_token_reaches_only_its_own_part_of_an_index():
     async with private_node() as endpoints:
         await endpoints.json("PUT /v1/files/in/SECRET", ADMIN, b"x")
         await endpoints.json("PUT /v1/folders/in/", ADMIN, json.dumps(index).encode())
+        await endpoints.json("PUT /v1/folders/in/SECRET/", ADMIN, b'{"origin": "o", "coming": ["a"]}')
         token = await endpoints.token(read=("in/own/",), post=("in/own/",), retract=("in/own/",))
         for prefix in ("in/", "in/own/"):
             view = await endpoints.json(f"GET /v1/folders/{prefix}", token)
