@@ -9,6 +9,7 @@ import os
 import shutil
 import threading
 from contextlib import ExitStack, suppress
+from pathlib import Path
 from unittest.mock import patch
 
 from storage import system
@@ -57,7 +58,8 @@ class PowerCuts:
 
     def _written(self):
         state = {}
-        for path in self._root.rglob("*"):
+        paths = [Path(at, name) for at, folders, files in os.walk(self._root) for name in folders + files]
+        for path in paths:
             with suppress(FileNotFoundError):  # Another thread has just renamed it.
                 inode = path.stat().st_ino
                 if inode not in self._open:  # While it is open, no other file can get its number.

@@ -69,7 +69,7 @@ def save_loss(folder, has_loss):
 STATES = {
     "a revocation": (
         lambda folder, revoked: SavedTokens(folder).write([Entry(key_of("a"), "a", revoked=revoked)]),
-        lambda folder: any(entry.revoked for entry in SavedTokens(folder).read()),
+        lambda folder: next((entry.revoked for entry in SavedTokens(folder).read()), None),
         (False, True),
     ),
     "the member's id": (write_member_id, read_member_id, ("a" * 16, "b" * 16)),

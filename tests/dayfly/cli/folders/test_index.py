@@ -235,7 +235,7 @@ def test_the_node_and_the_command_refuse_a_hostile_index(node):
     assert find_contents(Client(node.url), "bad/") is None
 
 
-async def test_a_token_reaches_only_its_own_part_of_an_index():
+async def test_a_token_reaches_only_its_own_part_of_an_index(monkeypatch):
     index = {"origin": "o", "folders": [{"path": "own/a"}, {"path": "SECRET"}], "left_out": ["SECRET"]}
     index["special"] = ["SECRET"]
     index["files"] = [ENTRY | {"path": "SECRET", "id": "in/x"}, ENTRY | {"path": "own/b", "id": "in/SECRET"}]
@@ -251,6 +251,8 @@ async def test_a_token_reaches_only_its_own_part_of_an_index():
             assert "SECRET" not in str(view)
         for method in ("PUT", "DELETE"):
             assert (await endpoints.ask(f"{method} /v1/folders/in/", token, b'{"origin":"o"}')).status == 403
+        monkeypatch.setattr("node.apps.files.indexes.INDEX_BYTES_MAX", 0)  # No index can be read now.
+        assert (await endpoints.json("GET /v1/folders/in/", token))["unreadable"] == ["in/"]
 
 
 @pytest.mark.heavy
