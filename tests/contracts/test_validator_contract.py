@@ -180,12 +180,17 @@ def test_a_signature_is_valid_only_for_its_id_and_raw(
 
 @pytest.mark.parametrize(("validator", "good"), SIGNED.values(), ids=SIGNED.keys())
 def test_a_signature_without_the_key_is_refused(validator: Validator, good: Record) -> None:
-    """An MD5 hash and the signatures of another secret or another publisher all give `bad-signature`."""
+    """An MD5 hash and the signatures of another secret or another publisher all give `bad-signature`,
+    also in a batch that passes all other checks.
+    """
     others = [
         sign(good.raw),
         HmacSignature([b"3" * 32]).sign(good.id, good.raw),
         ed25519_hex(b"3" * 32, signed_bytes(good.id, good.raw)),
     ]
     for signature in others:
-        verdict = validator.check(Record.of(good.id, good.raw, signature, T0), T0)
+        forged = Record.of(good.id, good.raw, signature, T0)
+        verdict = validator.check(forged, T0)
         assert (verdict.outcome, verdict.code) == (Outcome.REJECT, "bad-signature")
+        chain = validator if isinstance(validator, ValidatorChain) else default_chain(TTL_MS, validator)
+        assert chain.check_many([good, forged], T0) == [ACCEPT, verdict]

@@ -90,7 +90,7 @@ def test_a_bad_attribute_is_named(attributes: dict[str, str], words: str) -> Non
 
 @pytest.mark.parametrize(
     "label",
-    ["\n", "a", "a: b", "a:b\n", "a: \n", "A: b\n", "a: b\na: c\n", "b: a\na: b\n"],
+    ["\n", "a", "a: b", "a:b\n", "a: \n", "A: b\n", "A: b\na: b\n", "a: b\na: c\n", "b: a\na: b\n"],
 )
 def test_only_one_text_is_the_label_of_some_attributes(label: str) -> None:
     """Otherwise the same record could have several digests."""
