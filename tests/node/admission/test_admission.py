@@ -12,12 +12,13 @@ from cluster.protocol.messages import WireRecord
 from eventbus import RecordStored, RecordSuperseded
 from node.admission import RUN_AHEAD_MS_MAX, Admission, PostedRecord, PostResult
 from node.admission.custom_validators import CustomValidators
+from node.admission.hooks import AdmissionHooks
 from node.names.new_id import new_id
 from storage import MemoryStore, StoreLimits
 from tests.node.admissions import PEER, T0, TTL_MS, Published, Replica, make, wire
 from tests.storage.journals import open_journal
 from tests.vectors import MD5_TWINS, MD5_TWINS_SIGNATURE
-from validator import ACCEPT, FUTURE_MS_MAX, Record, default_chain, sign
+from validator import ACCEPT, FUTURE_MS_MAX, Outcome, Record, Verdict, default_chain, sign
 
 # --- from a client --------------------------------------------------------------------------------------
 
@@ -89,6 +90,43 @@ def test_a_custom_validator_cannot_accept_what_the_chain_refuses() -> None:
     forged = Record.of("a", "hello", sign("other"), T0)
     assert admission.submit(forged.id, forged.raw, forged.signature, T0).result is PostResult.REFUSED
     assert admission.admit([wire(forged)], PEER, T0).stored == []
+
+
+@pytest.mark.parametrize(
+    ("posted", "is_alert", "code"),
+    [
+        (PostedRecord("good", "a", "0" * 32), False, "bad-signature"),
+        (PostedRecord("good", "a", "0" * 32), True, "bad-signature"),
+        (PostedRecord("rude", "a"), False, "invalid-record"),
+    ],
+)
+def test_a_dry_run_refuses_what_a_post_would_refuse(posted, is_alert, code):
+    """A scheduled message is acknowledged after a dry run, and no client hears of a later refusal."""
+    polite = SimpleNamespace(
+        name="polite", check=lambda record, _: ACCEPT if record.raw == "good" else Verdict(Outcome.REJECT)
+    )
+    admission = Admission(
+        MemoryStore(TTL_MS), default_chain(TTL_MS), Published(), TTL_MS, custom=CustomValidators([polite])
+    )
+    assert admission.dry_run(posted, T0, is_alert=is_alert).verdict.code == code
+    assert admission.dry_run(PostedRecord("rude", "a"), T0, is_alert=True) == make("a", "rude")
+
+
+def test_while_the_disk_fails_only_a_repeated_post_succeeds(monkeypatch):
+    replica = Replica()
+    first = replica.post("a")
+    monkeypatch.setattr(MemoryStore, "trouble", "the disk is gone")
+    again, new = replica.admission.submit_many([PostedRecord("hello", "a"), PostedRecord("hello", "b")], T0)
+    assert (again.result, new.verdict.code) == (PostResult.EXISTS, "not-durable")
+    assert replica.records() == [first]
+
+
+def test_the_next_value_of_a_series_follows_one_from_a_faster_clock():
+    """Otherwise it would be acknowledged, but would not be the current value."""
+    replica, hooks = Replica(), AdmissionHooks()
+    hooks.newest_ms = lambda name: T0 + 30_000
+    replica.admission.add_hooks(hooks, "values")
+    assert replica.admission.series_order.next_ms("home/heat", T0) > T0 + 30_000
 
 
 def test_a_batch_that_repeats_labels_gets_the_answers_of_single_posts() -> None:

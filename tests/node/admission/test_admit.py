@@ -107,6 +107,8 @@ def test_the_hooks_see_a_record_with_attributes_for_which_there_is_no_room():
     (titled,) = Replica().admission.submit_many([PostedRecord("hello", "t", attributes={"title": "a"})], T0)
     replica.take(TEXT, OTHER, titled.record)
     assert seen == [titled.record]
+    replica.admission.submit_many([PostedRecord("hello", "posted", attributes={"title": "a"})], T0)
+    assert [record.id for record in seen] == ["t", "posted"]
 
 
 def test_a_custom_validator_never_counts_against_the_peer():

@@ -164,7 +164,6 @@ def test_nodes_that_meet_serve_both_files(tmp_path, on_disk):
             wait_until(lambda: b.ask("GET", "/v1/files/sent").body == LATER, "the later file is on the disk")
 
 
-@pytest.mark.heavy
 @pytest.mark.part_fails
 def test_a_file_stays_while_an_application_fails_to_prepare_its_version():
     a, b = holding(b"1", 0), holding(b"2", 1)

@@ -6,6 +6,7 @@ from eventbus import RecordRetracted, RecordStored
 from node.admission import PostedRecord, PostResult, Submission
 from tests.node.admissions import PEER, T0, TTL_MS, Replica, make, wire
 from validator import Record
+from validator.series_note import note_id, read_note
 
 
 @pytest.fixture
@@ -48,6 +49,29 @@ def test_a_peers_tombstone_names_the_lost_text(admission: Replica) -> None:
     tombstone = make("a", "")
     assert admission.admission.admit([wire(tombstone)], PEER, T0).lost == [text.digest]
     assert admission.heard(RecordRetracted) == [RecordRetracted(tombstone, text.digest, PEER)]
+
+
+def test_a_tombstone_that_the_node_makes_itself_is_announced_once(admission: Replica) -> None:
+    text = admission.post("a")
+    assert admission.admission.store_tombstone(text, T0)
+    assert not admission.admission.store_tombstone(text, T0 + 1)
+    (tombstone,) = admission.records()
+    assert admission.heard(RecordRetracted) == [RecordRetracted(tombstone, text.digest, "")]
+
+
+@pytest.mark.parametrize("by", ["a client", "a peer", "a node that lacks the text"])
+def test_every_retraction_of_a_value_leaves_the_name_of_its_series(admission: Replica, by: str) -> None:
+    """A phone knows the notification by its series, and would otherwise go on showing the text."""
+    text = post(admission, id="home/1", attributes={"series": "door"}).record
+    if by == "a client":
+        admission.admission.retract(text.id, None, T0)
+    elif by == "a peer":
+        admission.take(make(text.id, ""))
+    else:
+        admission = Replica()
+        admission.admission.store_tombstone(text, T0)
+    (note,) = (event.record for event in admission.heard(RecordStored) if event.record.id == note_id(text.id))
+    assert read_note(note.raw) == (text.time_stamp, "door")
 
 
 def test_an_id_that_the_node_does_not_hold_can_be_taken_back(admission: Replica) -> None:
