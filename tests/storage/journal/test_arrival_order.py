@@ -49,6 +49,18 @@ def test_late_records_and_those_of_one_millisecond_keep_their_places(tmp_path, m
             ids += [record.id for record in records]
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_late_record_keeps_its_place_behind_those_of_earlier_commits(tmp_path, restarts):
+    """A client that resumes after the first message would otherwise miss the others."""
+    records = [message(n, after_ms) for n, after_ms in enumerate((50, 40, 30, 20, 60, 10))]
+    for run in [[record] for record in records] if restarts else [records]:
+        with closing(open_journal(tmp_path)) as store:
+            for record in run:
+                add(store, record)
+    with closing(open_journal(tmp_path)) as store:
+        assert arrived(store) == [record.id for record in records]
+
+
 def test_a_start_after_a_copy_counts_to_its_end_and_evicts_at_once(tmp_path, monkeypatch, any_memory):
     monkeypatch.setattr(restore, "READ_ROWS", 10)
     monkeypatch.setattr("storage.journal.store.READ_ROWS", 10)

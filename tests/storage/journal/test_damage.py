@@ -85,7 +85,6 @@ def damaged(journal: bytes) -> Iterator[bytes]:
             yield journal[:at] + page + journal[at + PAGE_BYTES :]
 
 
-@pytest.mark.heavy
 def test_a_damaged_page_costs_at_most_its_own_records(tmp_path: Path, journal: bytes) -> None:
     """Bits are changed and pages overwritten. All records on other pages are still there, and every loss is
     reported.
@@ -107,7 +106,15 @@ def test_a_damaged_page_costs_at_most_its_own_records(tmp_path: Path, journal: b
     assert lost
 
 
-@pytest.mark.heavy
+def test_the_records_between_two_damaged_pages_are_rescued(tmp_path, journal):
+    pages = {at: journal[at : at + PAGE_BYTES] for at in range(0, len(journal), PAGE_BYTES)}
+    for some in (RECORDS[350:352], RECORDS[1_150:1_152]):  # One of two neighbours is in a leaf.
+        at = next(at for at, page in pages.items() if page[:1] == LEAF and any(r.key in page for r in some))
+        journal = journal[:at] + bytes(PAGE_BYTES) + journal[at + PAGE_BYTES :]
+    found, _ = opened(tmp_path / "d", journal)
+    assert len(found) >= len(RECORDS) - 2 * LEAF_ROWS_MAX
+
+
 def test_a_file_that_was_cut_off_opens(tmp_path: Path, journal: bytes) -> None:
     """SQLite reads the pages that are still there."""
     for part in (1 / len(journal), 0.01, 0.3, 0.6, 0.99):

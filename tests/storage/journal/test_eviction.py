@@ -152,9 +152,11 @@ def test_a_start_keeps_the_newest_records_and_the_alarms_in_memory(tmp_path, mon
     with closing(open_journal(tmp_path, limits=StoreLimits(memory_bytes=4_000))) as store:
         assert held(store) == [alarm, *RECORDS]
         assert [store.get(record.id, T0) for record in RECORDS] == RECORDS
-        Reads(store).fail()
+        (reads := Reads(store)).fail()
         in_memory = StoreReader(store).candidates(0, T0, 100, disk_prefixes=())
         assert [record for _, record in in_memory] == [alarm, *RECORDS[-3:]]
+        reads.mend()
+        assert store.add(make_record(200, "", RECORDS[0].id), T0).loser == RECORDS[0]
 
 
 @pytest.mark.parametrize(("inserted", "evicted"), [(1, 4), (2, 4), (3, 8), (4, 8)])
@@ -204,6 +206,9 @@ def test_a_repair_leaves_no_stray_copy_that_a_retraction_would_miss(tmp_path, mo
     with closing(open_journal(tmp_path)) as store:
         assert store.report.damage
     assert path.read_bytes().count(b"text 007") == 1
+    with closing(open_journal(tmp_path)) as store:
+        add(store, make_record(200, "", RECORDS[7].id))
+    assert b"text 007" not in path.read_bytes()
 
 
 @pytest.mark.heavy
@@ -247,7 +252,6 @@ def test_a_slice_of_only_damaged_rows_is_not_the_end(store, tmp_path):
     assert StoreReader(store).candidates(80, T0, 1) == [(82, RECORDS[81])]
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("first_bytes", [b"\0\0\0", b"\xff"])
 def test_a_damaged_key_costs_no_other_record(store, tmp_path, first_bytes):
     """Each search begins at the middle key of the root page, so that key can hide half of the rows."""

@@ -22,6 +22,7 @@ from tests.storage.journals import (
     wait_for,
     wait_idle,
 )
+from validator.series import PLAN_PREFIX
 
 TITLED = make_record(1, label="title: Door\n")
 SHORT = make_record(2, label="ttl: 600\n")
@@ -57,7 +58,6 @@ def test_an_older_release_can_read_the_file_until_it_has_something_new(
     assert version(tmp_path) == 2
 
 
-@pytest.mark.heavy
 def test_a_text_that_was_retracted_leaves_the_disk_within_a_second(tmp_path: Path) -> None:
     """Neither the file nor its log contains the text any more, although the node is busy."""
     secret = make_record(1, "a secret " * 1_000, "gone")
@@ -69,6 +69,16 @@ def test_a_text_that_was_retracted_leaves_the_disk_within_a_second(tmp_path: Pat
         wait_for(lambda: not store.writer._log_dirty)
         assert not any(b"secret" in path.read_bytes() for path in files)
         assert held(store) == [GONE, make_record(5)]
+
+
+def test_a_peers_tombstone_is_saved_at_once_even_among_copies_that_may_wait(tmp_path, monkeypatch):
+    monkeypatch.setattr("storage.journal.writer.DEFER_S_MAX", 3600)
+    with closing(open_journal(tmp_path)) as store:
+        add(store, make_record(0))
+        wait_for(lambda: not store.writer._log_dirty)  # Emptying the log would commit the copies too.
+        with store.from_peer():
+            store.add_many([TITLED, GONE], T0)
+        wait_for(lambda: not store.commit_number(GONE))
 
 
 def test_after_a_crash_between_two_writes_the_tombstone_wins(tmp_path: Path) -> None:
@@ -147,3 +157,15 @@ def test_a_full_store_restarts_with_its_reserve(tmp_path: Path) -> None:
         add(store, *texts, make_record(0, "", "gone"))
     with closing(open_journal(tmp_path, limits=limits)) as store:
         assert held(store) == [make_record(0, "", "gone"), *texts]
+
+
+def test_a_start_hands_over_what_has_expired_while_the_node_was_down(tmp_path, monkeypatch):
+    """A plan may be due all the same, and the newest records may never have been forwarded."""
+    monkeypatch.setattr("storage.journal.restore.LAST_EXPIRED_BYTES", 25_000)
+    old_plan = make_record(0, id=f"{PLAN_PREFIX}old")
+    texts = [make_record(n, "x" * 10_000) for n in range(1, 5)]
+    short_plan = make_record(TTL_MS, id=f"{PLAN_PREFIX}short", label="ttl: 10\n")
+    create_journal(tmp_path / "journal.sqlite", [old_plan, *texts, short_plan])
+    with closing(open_journal(tmp_path, T0 + TTL_MS + 60_000)) as store:
+        assert store.report.take_expired_plans() == [old_plan, short_plan]
+        assert store.report.take_last_expired() == texts[-2:]

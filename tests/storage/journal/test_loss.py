@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from node.apps.alerts.members.health_checks import journal_finding
-from storage import StoreLimits, StoreUnreadable
+from storage import DataDir, StoreLimits, StoreUnreadable
 from storage.journal.file import Ending, JournalFile, create_journal, row_key
 from storage.journal.loss import Loss
 from tests.releases.write_data import DATA, LOSS_NEW_PEER, LOST_DIGEST
@@ -96,7 +96,7 @@ def test_more_bad_rows_than_are_remembered_stay_a_loss(tmp_path, journal, monkey
     monkeypatch.setattr("storage.journal.loss.KNOWN_MAX", 2)
     overwrite(tmp_path, b"text 00", b"T")
     with closing(open_journal(tmp_path)) as store:
-        add(store, *RECORDS[:9])
+        add(store, *RECORDS[:5], *RECORDS[6:10])
         assert trouble(store) == "damaged"
 
 
@@ -130,6 +130,42 @@ def test_a_rewrite_is_told_for_one_ttl_also_after_a_clock_that_was_ahead(tmp_pat
     journal.write_bytes(without_page(journal.read_bytes(), text))
     told = [trouble_after_a_start(tmp_path, wall_ms) for wall_ms in (T0, T0 + TTL_MS, T0 + TTL_MS - 1)]
     assert told == ["damaged", None, "damaged"]
+
+
+def test_a_rewrite_is_told_even_if_the_start_goes_no_further(tmp_path, journal, monkeypatch):
+    def swap_and_die(directory, wall_ms):
+        swap(directory, wall_ms)
+        raise KeyboardInterrupt
+
+    swap = DataDir.swap
+    journal.write_bytes(without_page(journal.read_bytes(), b"text 007"))
+    with monkeypatch.context() as patch:
+        patch.setattr(DataDir, "swap", swap_and_die)
+        with pytest.raises(KeyboardInterrupt):
+            open_journal(tmp_path)
+    assert trouble_after_a_start(tmp_path) == "damaged"
+
+
+def test_damage_that_a_start_meets_halfway_costs_no_record_that_it_had_loaded(tmp_path, journal, monkeypatch):
+    monkeypatch.setattr("storage.journal.restore.READ_ROWS", 10)
+    overwrite(tmp_path, RECORDS[70].key, b"\x01")
+    for _ in range(2):
+        with closing(open_journal(tmp_path)) as store:
+            assert held(store) == RECORDS[:70] + RECORDS[71:]
+
+
+@pytest.mark.parametrize(
+    ("peer", "durable_seq", "lasts"), [("old", 5, False), ("old", 4, True), ("new", 5, True)]
+)
+def test_only_the_saved_copies_of_an_old_peer_end_a_loss_for_good(tmp_path, peer, durable_seq, lasts):
+    """A new peer holds the same records only because it has copied them from this node."""
+    loss = Loss(tmp_path / "note", until_ms=0)
+    loss.add_unknown(T0 + TTL_MS)
+    loss.add_new_peer("new")
+    loss.on_in_sync(peer, seq=5)
+    loss.shrink_note(durable_seq, T0)
+    loss.save()
+    assert Loss(tmp_path / "note", until_ms=0).lasts(T0) is lasts
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b"\xff\0", b'{"format": 2}'])

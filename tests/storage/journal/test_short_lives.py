@@ -25,10 +25,12 @@ class Clocks:
     def wall_ms(self):
         return T0 + self.passed_s * 1000 + self.error_ms
 
-    def run(self, store, seconds, step_s=10):
+    def run(self, store, seconds, step_s=10, is_disputed=False):
         """Let time pass, and sweep as a node does."""
         for _ in range(seconds // step_s):
             self.passed_s += step_s
+            if is_disputed:
+                store.doubt_clock()
             while len(store.expire(self.wall_ms, 250)) == 250:
                 pass
             wait_idle(store)
@@ -124,6 +126,28 @@ def test_a_jump_of_the_clock_has_ten_minutes_of_grace(tmp_path, clocks, wrong_s,
         clocks.run(store, 700)
     with closing(open_journal(tmp_path, clocks.wall_ms)) as store:
         assert held(store, clocks.wall_ms) == (records if is_kept else [])
+
+
+@pytest.mark.parametrize(("ttl_s", "jump_ms", "then_s"), [(800, 0, 0), (7200, YEARS_MS, 590)])
+def test_no_row_is_deleted_while_a_member_disputes_the_clock(tmp_path, clocks, ttl_s, jump_ms, then_s):
+    """The ten minutes of grace for a jump begin when the dispute ends."""
+    records = [make_record(0, label=f"ttl: {ttl_s}\n"), make_record(1)]
+    with closing(open_journal(tmp_path)) as store:
+        add(store, *records)
+        clocks.run(store, 700)
+        clocks.error_ms = jump_ms
+        clocks.run(store, 700, is_disputed=True)
+        clocks.run(store, then_s)
+    assert len(rows(tmp_path)) == 2
+
+
+def test_a_start_with_a_wrong_clock_deletes_no_row_for_ten_minutes(tmp_path, clocks):
+    with closing(open_journal(tmp_path)) as store:
+        post(store, clocks, 1)
+    clocks.error_ms = 3_600_000
+    with closing(open_journal(tmp_path, clocks.wall_ms)) as store:
+        clocks.run(store, 590)
+    assert len(rows(tmp_path)) == 1
 
 
 def test_a_clock_that_keeps_jumping_does_not_stop_the_cleaning(tmp_path, clocks):

@@ -7,6 +7,7 @@ import pytest
 from storage import Inserted, MemoryStore, StoreLimits
 from storage.memory.alarm_room import PART_BYTES_MIN, RESTORED, AlarmRoom
 from validator import Record
+from validator.series import PLAN_PREFIX
 
 NOW = 1_800_000_000_000
 TTL_MS = 60_000
@@ -57,6 +58,13 @@ def test_a_full_store_is_restored_whole_in_any_order(store, seed):
     with restored.restoring():
         assert stored(restored.add_many(saved, NOW)) == 39
     assert add_alarms(restored, "later", "a") == 5
+
+
+def test_copies_of_plans_in_the_reserve_displace_no_text_at_a_restart(store):
+    copies = records(f"{PLAN_PREFIX}job~", count=2)
+    restored = MemoryStore(TTL_MS, StoreLimits(32))
+    with restored.restoring():
+        assert stored(restored.add_many(copies + store.page(b"", NOW, 100), NOW)) == 34
 
 
 def test_a_store_that_is_full_of_bytes_keeps_its_reserve_and_is_restored_whole():
