@@ -4,11 +4,12 @@ import shutil
 import sqlite3
 from contextlib import closing, suppress
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
 from node.apps.alerts.members.health_checks import journal_finding
-from storage import DataDir, StoreLimits, StoreUnreadable
+from storage import DataDir, StoreLimits, StoreUnreadable, open_store
 from storage.journal.file import Ending, JournalFile, create_journal, row_key
 from storage.journal.loss import Loss
 from tests.releases.write_data import DATA, LOSS_NEW_PEER, LOST_DIGEST
@@ -148,10 +149,13 @@ def test_a_rewrite_is_told_even_if_the_start_goes_no_further(tmp_path, journal, 
 
 def test_damage_that_a_start_meets_halfway_costs_no_record_that_it_had_loaded(tmp_path, journal, monkeypatch):
     monkeypatch.setattr("storage.journal.restore.READ_ROWS", 10)
+    overwrite(tmp_path, b"text 007", b"T")
     overwrite(tmp_path, RECORDS[70].key, b"\x01")
+    heard = []
+    listener = SimpleNamespace(add=lambda run: heard.extend(run.values()), clear=heard.clear)
     for _ in range(2):
-        with closing(open_journal(tmp_path)) as store:
-            assert held(store) == RECORDS[:70] + RECORDS[71:]
+        with closing(open_store(TTL_MS, None, tmp_path, T0, listener=listener)) as store:
+            assert held(store) == heard == [record for record in OTHERS if record != RECORDS[70]]
 
 
 @pytest.mark.parametrize(

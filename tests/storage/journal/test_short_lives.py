@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from storage import Inserted, StoreLimits
+from storage.journal.file import row_key
 from tests.storage.journals import T0, TTL_MS, add, held, make_record, open_journal, rows, wait_idle
 
 pytestmark = pytest.mark.usefixtures("any_memory")
@@ -104,6 +105,20 @@ def test_a_record_that_returns_keeps_its_row(tmp_path, clocks):
             store.add(record, T0)
         wait_idle(store)
     assert len(rows(tmp_path)) == 1
+
+
+def test_a_record_that_returns_between_two_deletions_keeps_its_row(tmp_path, clocks):
+    """The record is saved again before the next deletion is due."""
+    first, returning = (make_record(n, label=f"ttl: {ttl_s}\n") for n, ttl_s in enumerate((10, 11)))
+    with closing(open_journal(tmp_path)) as store:
+        add(store, first, returning)
+        clocks.run(store, 10)
+        clocks.passed_s += 2
+        assert store.expire(clocks.wall_ms, 250) == [returning]
+        add(store, returning)
+        clocks.passed_s += 10
+        add(store, make_record(2))
+    assert row_key(returning) in rows(tmp_path)
 
 
 def test_a_short_life_that_did_not_fit_ends_on_the_disk_too(tmp_path, clocks):

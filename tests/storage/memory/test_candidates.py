@@ -79,7 +79,8 @@ def test_a_value_is_a_candidate_for_a_subtopic_that_only_its_name_has(id, series
     store, prefix = MemoryStore(TTL_MS), name_in(id, series).removesuffix("dark")
     assert not id.startswith(prefix)
     store.add(Record.of(id, "x", "", T0, f"series: {series}\n", TTL_MS), T0)
-    assert len(store.candidates(0, T0, 9, prefixes=(prefix,))) == 1
+    store.add(Record.of("later", "x", "", T0), T0)  # The newest record is read without the index.
+    assert [record.id for _, record in store.candidates(0, T0, 9, prefixes=(prefix,))] == [id]
 
 
 def test_one_recent_record_before_many_old_ones_does_not_make_them_candidates():
