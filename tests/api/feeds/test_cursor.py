@@ -69,7 +69,9 @@ def test_a_span_counts_back_from_now_and_a_number_is_unix_time(text: str, floor_
 
     A time span longer than the clock's age means everything.
     """
-    assert parse_since(text, BOOT, NOW_MS, 7) == Position(floor_ms=floor_ms, quiet_until=7)
+    assert parse_since(text, BOOT, NOW_MS, 7) == Position(
+        floor_ms=floor_ms, quiet_until=7, is_deferred=floor_ms > NOW_MS
+    )
 
 
 @pytest.mark.parametrize(

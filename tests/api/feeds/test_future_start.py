@@ -26,6 +26,10 @@ def connected(host, since):
     return client
 
 
+def cursor_ahead(host, by_ms):
+    return f"{host.feeds.node.boot}.0.{host.wall_ms() + by_ms}"
+
+
 def take_checkpoint(client):
     list(client.host.feeds.checkpoints.issue())
     client.read()
@@ -99,24 +103,22 @@ async def test_old_records_that_a_peer_with_the_same_slow_clock_hands_over_are_n
         peer = await start(-30 * MINUTE_MS)
         peer.submit("old", "x", None)
         node = await start(-30 * MINUTE_MS)
-        host, since = (
-            SimpleNamespace(feeds=Feeds(node), knows_checkpoints=True),
-            node.wall_ms() + 10 * MINUTE_MS,
-        )
-        running = connected(host, str(since))
+        host = SimpleNamespace(feeds=Feeds(node), knows_checkpoints=True)
+        since = f"{node.boot}.0.{node.wall_ms() + 10 * MINUTE_MS}"
+        running = connected(host, since)
         await until(lambda: node.cluster.ready)
         node.cluster._start(node.cluster._dial, peer.peer_address)
         await until(lambda: len(node) == 1)
         node.submit("own", "x", None)
         peer.submit("broadcast", "x", None)
         await until(lambda: len(node) == 3)
-        assert ids(running) == ids(connected(host, str(since))) == {"own", "broadcast"}
+        assert ids(running) == ids(connected(host, since)) == {"own", "broadcast"}
 
 
 async def test_a_post_is_new_for_a_minute_also_if_its_chunk_is_cached():
     world = World(DAY_S, [0])
     (host,) = world.hosts
-    since = str(world.now_ms + HOUR_MS)
+    since = cursor_ahead(host, HOUR_MS)
     connected(host, "now")  # Only a node with several readers caches chunks.
     host.post(id="post")
     assert ids(connected(host, since)) == {"post"}
@@ -127,11 +129,36 @@ async def test_a_post_is_new_for_a_minute_also_if_its_chunk_is_cached():
 async def test_a_start_that_a_tolerated_clock_has_given_still_hides_earlier_posts():
     (host,) = World(DAY_S, [0]).hosts
     host.post(id="earlier")
-    assert ids(connected(host, str(host.wall_ms() + MINUTE_MS))) == set()
+    assert ids(connected(host, cursor_ahead(host, MINUTE_MS))) == set()
 
 
 async def test_a_poll_goes_by_time_stamps_alone():
     (host,) = World(DAY_S, [0]).hosts
     host.post()
-    feed = host.feeds.follow(host.feeds.position(str(host.wall_ms() + HOUR_MS)), "", NdjsonEncoding())
+    feed = host.feeds.follow(host.feeds.position(cursor_ahead(host, HOUR_MS)), "", NdjsonEncoding())
     assert not any(chunk.data for chunk in iter(feed.next_chunk, None))
+
+
+@pytest.mark.parametrize("others", [0, 2])
+@pytest.mark.parametrize("ahead_ms", [45_000, HOUR_MS])
+async def test_a_stream_that_names_a_future_time_begins_at_that_time(ahead_ms, others):
+    world = World(DAY_S, [0])
+    (host,) = world.hosts
+    for _ in range(9):
+        host.post()
+    clients = [connected(host, str(world.now_ms + ahead_ms)) for _ in range(1 + others)]
+    for step in ("running", "reconnected", "restarted", "restarted with a checkpoint"):
+        if "checkpoint" in step:
+            take_checkpoint(clients[0])
+        if "restarted" in step:
+            host.start(host.records())
+        host.post()
+        for client in clients:
+            if step != "running":
+                client.connect(host)
+            assert ids(client) == set(), step
+        host.post()
+        assert [ids(client) for client in clients] == [set()] * len(clients), step
+    world.now_ms += ahead_ms
+    host.post(id="on time")
+    assert [ids(client) for client in clients] == [{"on time"}] * len(clients)
