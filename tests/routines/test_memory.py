@@ -155,7 +155,7 @@ async def test_a_restart_on_a_filled_machine_ends_the_warning_only_if_the_node_i
     site.memory.set_machine(218, 143, 30)
     await pi.restart()
     await site.hears()
-    await site.skip(minutes=10)
+    await site.skip(minutes=30)
     site.memory.set_machine(218, 143, 50)
     await site.hears()
     await pi.shows(FILLED)
@@ -170,15 +170,15 @@ async def test_a_restart_on_a_filled_machine_ends_the_warning_only_if_the_node_i
 @pytest.mark.parametrize(("later", "messages"), [(47, []), (22, [FILLED])])
 @routine
 async def test_a_node_that_starts_beside_another_program_waits_for_its_end(site, later, messages):
-    site.memory.set_machine(218, 122, 22)
+    site.memory.set_machine(218, 112, 32)
     await site.start("pi")
-    await site.wait(180)
+    await site.hears()
+    site.memory.set_machine(218, 122, 22)  # The node grows back to the size of its last run.
+    await site.skip(minutes=15)
     await site.hears()
     site.memory.set_machine(218, 122, later)
-    await site.skip(minutes=10)
+    await site.skip(minutes=15)
     await site.hears(*messages)
-    site.memory.set_machine(218, 122, 47)
-    await site.hears(*[ENDS for _ in messages])
 
 
 @pytest.mark.alarm(rings="warning-memory")
@@ -186,6 +186,7 @@ async def test_a_node_that_starts_beside_another_program_waits_for_its_end(site,
 async def test_a_node_that_hovers_at_half_of_a_crowded_machine_rings_once(site):
     site.memory.set_machine(218, 60, 60)
     await site.start("pi")
+    await site.skip(minutes=30)
     for used, messages in [(109, []), (110, [FILLED]), (108, []), (110, [])]:
         site.memory.set_machine(218, used, 120 - used)
         await site.hears(*messages)

@@ -21,8 +21,9 @@ RELIEF_RESERVES: Final = 1.25
 # The pauses between two readings. One reading takes as much CPU time as a second of an idle node.
 ROOMY_PAUSE_S: Final = 25.0
 SHORT_PAUSE_S: Final = 4.0
-# A program that runs at the node's start, such as apt, looks like a part of the system. This awaits its end.
-START_S: Final = 600.0
+# A program that runs at the node's start, such as apt, looks like a part of the system. So for this long,
+# the system counts with one reserve at most.
+START_S: Final = 1800.0
 
 
 class MemoryCheck:
@@ -59,8 +60,7 @@ class MemoryCheck:
         self._warned_of: MemoryLimit | None = None
         # The least that all but the node have held of the machine.
         self._system_bytes = inf
-        # When the node had loaded what its last run held, and its size then.
-        self._start: tuple[float, int] | None = None
+        self._start_s = clock().s
 
     def __call__(self) -> Iterator[HealthFinding]:
         # Until all is loaded, a reading is too low, and would end the last run's warning only for a while.
@@ -94,16 +94,11 @@ class MemoryCheck:
         """
         if (others := self._read_others()) is None:
             return False
-        if self._start is None or self._is_loading():
-            self._start = now_s, used
-        margin = (RELIEF_RESERVES - 1) * reserve / 2
-        start_s, start_bytes = self._start
-        is_starting, has_grown = now_s < start_s + START_S, used > start_bytes + margin
+        is_starting = now_s < self._start_s + START_S
         is_inherited, is_warned = self._short_s == -inf, machine == self._warned_of
-        # A warning holds this figure still, unless it may rest on a program that ran at the start.
-        if not is_warned or (is_starting if is_inherited else not has_grown):
+        # A warning holds this figure still, but the last run's warning first needs the start to learn it.
+        if not is_warned or (is_starting and is_inherited):
             self._system_bytes = min(self._system_bytes, others)
-        most = max(machine.bytes / 2, machine.bytes - self._system_bytes - reserve / 2)
-        if is_warned or is_inherited:
-            return used > most - margin
-        return used > most and (has_grown or not is_starting)
+        system = min(self._system_bytes, reserve if is_starting and not is_inherited else inf)
+        margin = (RELIEF_RESERVES - 1) * reserve / 2 if is_warned or is_inherited else 0
+        return used > max(machine.bytes / 2, machine.bytes - system - reserve / 2) - margin
