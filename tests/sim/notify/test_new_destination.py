@@ -2,7 +2,9 @@
 
 import pytest
 
+from node.apps.alerts.notify.rule import RULE, Rule
 from tests.sim.lasting.cluster import DAY_S, every
+from tests.sim.notify.cluster import NTFY
 from tests.sim.notify.house import House
 
 WEEKLY = every(8 * DAY_S)
@@ -89,6 +91,33 @@ def test_trouble_that_was_paused_at_the_add_rings_when_the_pause_ends(trouble, a
     house.run(40)
     assert headlines(house, "chat") == [alert]
     assert headlines(house) == [alert]
+
+
+@pytest.mark.parametrize("job_dies", [False, True])
+def test_a_laptop_that_is_away_does_not_count_what_looks_late_as_sent(job_dies):
+    house = House((0, 0), laptops=[1], ttl_s=120)
+    nas, laptop = house.first
+
+    def report_for(seconds):
+        for _ in range(seconds // 10):
+            house.report(nas, "backup")
+            house.run(10)
+
+    house.watch(nas, "backup", every(30))
+    report_for(10)
+    house.cut(laptop, nas)
+    report_for(60)
+    rule = Rule("chat", NTFY, laptop.wall_ms())
+    laptop.write([laptop.engine.registry_table.edit(f"{RULE}/chat", rule, laptop.wall_ms())])
+    report_for(10)
+    if job_dies:
+        house.run(180)  # The alarm's record expires.
+        house.heal()
+        house.run(120)
+    else:
+        house.heal()
+        report_for(120)
+    assert headlines(house, "chat") == ["backup has not reported for 30 s"] * job_dies
 
 
 def test_a_check_that_a_slow_clock_has_dated_before_the_destination_rings():

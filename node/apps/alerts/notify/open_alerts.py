@@ -91,7 +91,7 @@ class OpenAlerts:
         self._scans = self._states.scans
         self._note_earlier_releases(now)
         if not self._last_sent.has_begun:
-            self._assume_open_alerts(now)
+            self._assume_open_alerts(now, is_roaming=is_roaming)
         self._last_sent.mark_conflict(self.concurrent_sends.take(now))
         differing = {} if is_roaming else self._differences(now)
         if self._context.admission.clock_error(now.wall_ms):  # Such a node can judge only its own health.
@@ -131,13 +131,17 @@ class OpenAlerts:
         # Without room for an entry, the same correction would be sent again and again.
         return not current.is_paused and takes(self._rule, name, current) and self._last_sent.has_room(name)
 
-    def _assume_open_alerts(self, now: Now) -> None:
-        """Count the open alerts as sent. They are read afresh, because the last scan misses the newest."""
+    def _assume_open_alerts(self, now: Now, *, is_roaming: bool) -> None:
+        """Count the open alerts as sent. They are read afresh, because the last scan misses the newest.
+
+        A roaming node counts none, because every job at home looks late to it.
+        """
+        found = {} if is_roaming else self._states.open_for(self._rule, now.wall_ms)
         waiting = self._names_that_wait()
         self._last_sent.assume(
             {
                 name: current.state
-                for name, current in self._states.open_for(self._rule, now.wall_ms).items()
+                for name, current in found.items()
                 if name not in waiting and self._needs_message(name, current)
             }
         )
