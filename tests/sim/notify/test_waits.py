@@ -4,6 +4,7 @@ import pytest
 
 from cluster.protocol import engine_io as io
 from cluster.registry.machines import ABSENCE
+from node.apps.alerts.members.notices import Absence
 from node.apps.alerts.notify.cut_off import GATHER_S
 from node.apps.alerts.notify.election import TURN_S
 from node.apps.alerts.notify.reasons import Reason
@@ -155,6 +156,22 @@ def test_a_return_is_told_although_the_comparison_with_a_peer_never_ends():
     assert not rings_within(house, WAITING_S_MAX, "pi is back")
     # The start and the sender wait for that peer too.
     assert rings_within(house, COMPARING_S_MAX + 90, "pi is back")
+
+
+def test_a_wait_that_a_peer_has_ended_does_not_shorten_the_next_one():
+    house = House(laptops=[2], ttl_s=DAY_S)
+    nas, pi, laptop = house.first
+    table = pi.engine.registry_table
+    restart_without_sending_entries(house, laptop)
+    house.run(20)
+    key = f"{ABSENCE}/{pi.engine.machines.own_id}"
+    absence = Absence(pi.address, pi.wall_ms(), unseen=False, due_at=pi.wall_ms(), text="pi is down")
+    for _ in range(2):
+        nas.write([table.edit(key, absence, nas.wall_ms())])
+        house.run(10)
+        assert table.of_kind(ABSENCE)
+        nas.write([table.tombstone(key, nas.wall_ms())])
+        house.run(WAITING_S_MAX)
 
 
 def test_a_death_is_told_although_the_first_observers_never_report_it():
