@@ -4,15 +4,17 @@ import hashlib
 import time
 from contextlib import closing
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
+import trio
 
 from cluster.engine.unsent import UnsentNote
 from cluster.keys.cluster_key import ClusterKey
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.tokens.entry import Entry, key_of
 from dayfly.cli.keygen import keygen
-from node.apps.alerts import spare_file
+from node.apps.alerts.spare_file import SpareFile
 from node.client.files.download import save_file
 from node.data.saved_registry import SavedRegistry, read_member_id, write_member_id
 from node.data.saved_tokens import SavedTokens
@@ -20,7 +22,7 @@ from node.data.saved_unsent import read_note, write_note
 from node.schema.files import FileView
 from node.settings.setup import write_setup
 from storage import system
-from storage.data_dir import JOURNAL_NAME, SPARE_NAME, DataDir
+from storage.data_dir import JOURNAL_NAME, DataDir
 from storage.files import Blob, Spool, save_whole
 from storage.journal.file import create_journal
 from storage.journal.loss import Loss
@@ -126,20 +128,23 @@ def test_a_repaired_journal_stays_in_place(root):
     assert cuts.after(content_of(data_dir.restored.name)) == {None}
 
 
-async def test_an_alert_that_was_sent_on_a_full_disk_is_remembered(root):
-    told, listeners = RegistryEntry("told/phone/disk", 1, b"{}"), []
-    registry = SimpleNamespace(
-        listen=lambda listener, _: listeners.append(listener),
-        table=SimpleNamespace(of_kind=lambda _: ["a destination"]),
-        is_saved=False,
-    )
-    cluster = SimpleNamespace(registry=registry, security=SimpleNamespace(accepted=["key"]))
-    spare = spare_file.SpareFile(root, cluster, None, SimpleNamespace(trouble="full", waiting=0))
-    await spare._save(T0)
-    listeners[0]([told])
-    with PowerCuts(root) as cuts:
-        await spare._save(T0)
-    assert cuts.after(lambda at: (*spare_file.decode((at / SPARE_NAME).read_bytes()).entries,)) == {(told,)}
+async def test_an_alert_that_was_sent_on_a_full_disk_is_remembered(root, mock_clock):
+    def start(folder):
+        cluster = SimpleNamespace(registry=Mock(is_saved=False), security=SimpleNamespace(accepted=["key"]))
+        return SpareFile(folder, cluster, None, SimpleNamespace(trouble="full", waiting=0)), cluster.registry
+
+    def restored(folder):
+        spare, registry = start(folder)
+        spare.restore(None, T0)
+        return tuple(entry for call in registry.write.call_args_list for entry in call.args[0])
+
+    told, (spare, registry) = RegistryEntry("told/phone/disk", 1, b"{}"), start(root)
+    with trio.move_on_after(0):  # A stop saves once more.
+        await spare.keep(lambda: T0)
+    registry.listen.call_args.args[0]([told])
+    with PowerCuts(root) as cuts, trio.move_on_after(0):
+        await spare.keep(lambda: T0)
+    assert cuts.after(restored) == {(told,)}
 
 
 @pytest.mark.parametrize("can_syncfs", [False, True], ids=["each file", "syncfs"])

@@ -273,7 +273,7 @@ async def test_no_kind_of_secret_is_taken_unencrypted_by_a_node_that_refuses_tha
     async with closed() as node:
         session, jar = await account(node), cookie(await log_in(node, "sesame"))
         node.access.unencrypted.refuses = True
-        for scheme, is_refused in (("http", True), ("https", False)):
+        for scheme, statuses in (("http", {403}), ("https", {200, 201})):
             proxied = "X-Forwarded-For: 192.0.2.1", f"X-Forwarded-Proto: {scheme}"
             answers = [
                 await log_in(node, "hunter2", *proxied, user="bob"),
@@ -282,7 +282,7 @@ async def test_no_kind_of_secret_is_taken_unencrypted_by_a_node_that_refuses_tha
                 await ask(node, "GET", "/v1/records", ADMIN, *proxied),
                 await ask(node, "GET", "/v1/admin/tokens", ADMIN, *proxied),
             ]
-            assert [answer.status == 403 for answer in answers] == [is_refused] * 5
+            assert {answer.status for answer in answers} == statuses
 
 
 async def test_guesses_of_a_password_are_limited_also_if_they_come_at_once(monkeypatch):

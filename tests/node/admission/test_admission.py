@@ -12,7 +12,6 @@ from cluster.protocol.messages import WireRecord
 from eventbus import RecordStored, RecordSuperseded
 from node.admission import RUN_AHEAD_MS_MAX, Admission, PostedRecord, PostResult
 from node.admission.custom_validators import CustomValidators
-from node.admission.hooks import AdmissionHooks
 from node.names.new_id import new_id
 from storage import MemoryStore, StoreLimits
 from tests.node.admissions import PEER, T0, TTL_MS, Published, Replica, make, wire
@@ -108,7 +107,8 @@ def test_a_dry_run_refuses_what_a_post_would_refuse(posted, is_alert, code):
     admission = Admission(
         MemoryStore(TTL_MS), default_chain(TTL_MS), Published(), TTL_MS, custom=CustomValidators([polite])
     )
-    assert admission.dry_run(posted, T0, is_alert=is_alert).verdict.code == code
+    answers = admission.dry_run(posted, T0, is_alert=is_alert), *admission.submit_many([posted], T0)
+    assert [answer.verdict.code for answer in answers] == [code, code]
     assert admission.dry_run(PostedRecord("rude", "a"), T0, is_alert=True) == make("a", "rude")
 
 
@@ -119,14 +119,6 @@ def test_while_the_disk_fails_only_a_repeated_post_succeeds(monkeypatch):
     again, new = replica.admission.submit_many([PostedRecord("hello", "a"), PostedRecord("hello", "b")], T0)
     assert (again.result, new.verdict.code) == (PostResult.EXISTS, "not-durable")
     assert replica.records() == [first]
-
-
-def test_the_next_value_of_a_series_follows_one_from_a_faster_clock():
-    """Otherwise it would be acknowledged, but would not be the current value."""
-    replica, hooks = Replica(), AdmissionHooks()
-    hooks.newest_ms = lambda name: T0 + 30_000
-    replica.admission.add_hooks(hooks, "values")
-    assert replica.admission.series_order.next_ms("home/heat", T0) > T0 + 30_000
 
 
 def test_a_batch_that_repeats_labels_gets_the_answers_of_single_posts() -> None:

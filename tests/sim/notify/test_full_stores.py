@@ -196,16 +196,16 @@ def test_an_alarm_and_a_held_failure_without_any_room_still_reach_the_phone(monk
 
 def test_a_death_that_found_no_room_is_told_as_soon_as_there_is_some(monkeypatch):
     """The room stays too small for the longest text, so the node's trouble does not change."""
-    monkeypatch.setattr("node.apps.alerts.members.health_checks.has_room_for_alarm", lambda *_: False)
+    free_bytes = 0
+    monkeypatch.setattr("storage.memory.alarm_room.AlarmRoom.fits", lambda _, part, size: size <= free_bytes)
     house = House((0, 0), ttl_s=86_400, limits={0: SMALL})
     nas, pi = house.first
-    with monkeypatch.context() as patch:
-        patch.setattr("storage.memory.alarm_room.AlarmRoom.fits", lambda *_: False)
-        flood(house, nas)
-        fill_reserve(house, nas)
-        house.stop(pi)
-        house.run(40)
-        assert heard(house) == []
+    flood(house, nas)
+    fill_reserve(house, nas)
+    house.stop(pi)
+    house.run(40)
+    assert heard(house) == []
+    free_bytes = 1_000
     house.run(10)
     assert [text.partition(",")[0] for text in heard(house)] == ["pi is down"]
 

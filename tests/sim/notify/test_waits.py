@@ -5,11 +5,7 @@ import pytest
 from cluster.protocol import engine_io as io
 from cluster.registry.machines import ABSENCE
 from node.apps.alerts.members.notices import Absence
-from node.apps.alerts.notify.cut_off import GATHER_S
-from node.apps.alerts.notify.election import TURN_S
 from node.apps.alerts.notify.reasons import Reason
-from node.apps.alerts.notify.settling import COMPARING_S_MAX
-from node.apps.alerts.plans.firing import WAITING_S_MAX
 from node.delivery.failure import Failure
 from storage import StoreLimits
 from tests.sim.lasting.cluster import DAY_S
@@ -87,14 +83,14 @@ def test_a_service_that_never_answers_is_tried_every_ten_minutes():
     assert minutes == 10
 
 
-def test_a_full_node_sends_out_of_turn_if_the_sender_never_connects():
+def test_a_full_node_sends_out_of_turn_after_30_s_if_the_sender_never_connects():
     house = House((0, 0), limits={1: StoreLimits(records_max=40)})
     nas, pi = house.first
     house.receiver.unreachable.add(nas.machine)
     house.post(pi, "smoke")
     house.fill(pi, 500)
     assert house.world.run_until(lambda: pi.view().reason is Reason.NOT_SENDER, 5)
-    assert not rings_within(house, TURN_S - 10, "smoke")
+    assert not rings_within(house, 20, "smoke")
     assert rings_within(house, 20, "smoke")
 
 
@@ -114,7 +110,7 @@ def test_machines_that_crash_in_turn_do_not_hold_back_the_notices_of_the_dead():
     _, pi, vps, away, running, _ = house.first
     for host in (pi, vps, away):
         house.stop(host)
-    for turn in range(round((10 + GATHER_S) / 5) + 1):
+    for turn in range(8):  # A death is noticed within 10 s, and its notice waits up to 25 s.
         house.run(5)
         if turn == 4:
             assert house.phone() == []
@@ -142,8 +138,8 @@ def test_a_death_is_told_although_the_comparison_with_a_peer_never_ends(ttl_s):
     _, pi, laptop = house.first
     restart_without_sending_entries(house, laptop)
     house.stop(pi)
-    assert not rings_within(house, WAITING_S_MAX, "pi is down")
-    assert rings_within(house, COMPARING_S_MAX + 30, "pi is down")
+    assert not rings_within(house, 300, "pi is down")
+    assert rings_within(house, 90, "pi is down")
 
 
 def test_a_return_is_told_although_the_comparison_with_a_peer_never_ends():
@@ -153,9 +149,9 @@ def test_a_return_is_told_although_the_comparison_with_a_peer_never_ends():
     assert rings_within(house, 20, "pi is down")
     restart_without_sending_entries(house, laptop)
     house.start(pi.machine)
-    assert not rings_within(house, WAITING_S_MAX, "pi is back")
+    assert not rings_within(house, 300, "pi is back")
     # The start and the sender wait for that peer too.
-    assert rings_within(house, COMPARING_S_MAX + 90, "pi is back")
+    assert rings_within(house, 150, "pi is back")
 
 
 def test_a_wait_that_a_peer_has_ended_does_not_shorten_the_next_one():
@@ -171,7 +167,7 @@ def test_a_wait_that_a_peer_has_ended_does_not_shorten_the_next_one():
         house.run(10)
         assert table.of_kind(ABSENCE)
         nas.write([table.tombstone(key, nas.wall_ms())])
-        house.run(WAITING_S_MAX)
+        house.run(300)  # The first wait would have ended by now.
 
 
 def test_a_death_is_told_although_the_first_observers_never_report_it():

@@ -112,6 +112,7 @@ def test_the_records_between_two_damaged_pages_are_rescued(tmp_path, journal):
         at = next(at for at, page in pages.items() if page[:1] == LEAF and any(r.key in page for r in some))
         journal = journal[:at] + bytes(PAGE_BYTES) + journal[at + PAGE_BYTES :]
     found, _ = opened(tmp_path / "d", journal)
+    assert set(RECORDS[352 + LEAF_ROWS_MAX : 1_150 - LEAF_ROWS_MAX]) <= found < set(RECORDS)
     assert len(found) >= len(RECORDS) - 2 * LEAF_ROWS_MAX
 
 

@@ -74,11 +74,13 @@ def test_a_text_that_was_retracted_leaves_the_disk_within_a_second(tmp_path: Pat
 def test_a_peers_tombstone_is_saved_at_once_even_among_copies_that_may_wait(tmp_path, monkeypatch):
     monkeypatch.setattr("storage.journal.writer.DEFER_S_MAX", 3600)
     with closing(open_journal(tmp_path)) as store:
-        add(store, make_record(0))
-        wait_for(lambda: not store.writer._log_dirty)  # Emptying the log would commit the copies too.
+        add(store, make_record(0))  # The first write after a start is never deferred.
         with store.from_peer():
             store.add_many([TITLED, GONE], T0)
-        wait_for(lambda: not store.commit_number(GONE))
+        wait_idle(store)
+        copy_as_after_a_crash(tmp_path, tmp_path / "crashed")
+    with closing(open_journal(tmp_path / "crashed")) as store:
+        assert GONE in held(store)
 
 
 def test_after_a_crash_between_two_writes_the_tombstone_wins(tmp_path: Path) -> None:

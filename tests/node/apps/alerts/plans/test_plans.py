@@ -301,3 +301,11 @@ def test_a_value_follows_the_newest_one_of_a_clock_that_was_ahead_although_its_n
         post = PostedRecord(text, f"home/{text}", None, {"series": "heat"})
         host.admission.submit_many([post], host.wall_ms)
     assert host.values.newest("home/heat").raw == "new"
+
+
+def test_a_scheduled_value_follows_an_earlier_one_of_a_clock_that_was_ahead():
+    host = Host()
+    host.admission.submit_many([PostedRecord("old", "home/old", None, {"series": "heat"})], T0 + 30_000)
+    host.expect(name="home/heat")
+    host.tick(2 * MINUTE_MS)
+    assert host.values.newest("home/heat").raw == "alarm"
