@@ -3,6 +3,7 @@
 from random import Random
 
 from node.admission import PostedRecord, PostResult
+from node.apps.alerts.notify.reasons import Reason
 from node.apps.alerts.scheduling.planner import Scheduled
 from tests.sim.clocks.cluster import BEAT_S, DAY_S, HOUR_S, MINUTE_S, MONTH_S, YEAR_S, ClockCluster
 from tests.sim.lasting.cluster import every
@@ -119,11 +120,14 @@ class Run:
 
     def _check_records(self):
         hosts = self.world.living()
+        # After a burst of ten posts, the latest may still wait for the rate limit.
+        senders = [host.sender() for host in hosts if host.sender().reason is Reason.RATE_LIMITED]
+        limited = {item.id for sender in senders for item in sender.backlog}
         for record, wrong_by_s in self.posts:
             holders = [host for host in hosts if host.store.has(record.digest)]
             if wrong_by_s > -DAY_S:  # Otherwise it has expired by its stamp.
                 assert holders, f"lost: {record}"
             if -DAY_S < wrong_by_s <= 0:
                 assert holders == hosts, f"not everywhere: {record}"
-            if wrong_by_s <= 0:
+            if wrong_by_s <= 0 and record.id not in limited:
                 assert record in self.cluster.receiver.records(), f"not forwarded: {record} {wrong_by_s}"

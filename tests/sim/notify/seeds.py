@@ -1,6 +1,7 @@
 """One random run for each seed: clients post while nodes, links and the receiver fail, or while none does."""
 
 from functools import partial
+from itertools import combinations
 from random import Random
 
 from tests.sim.notify.cluster import NTFY, WEBHOOK, NotifyCluster
@@ -106,9 +107,15 @@ class CalmRun(Run):
         alone = [each.records[0] for each in self.receiver.got["phone"] if each.message.record]
         for host in self.cluster.first:
             host.require_no_trouble()
-            places = [self.cluster.posts.index(r) for r in alone if self._origins[r.digest] is host]
-            if places != sorted(places):
-                raise Violation(f"out of order: {places}")
+            own = [record for record in alone if self._origins[record.digest] is host]
+            for first, second in combinations(own, 2):
+                # A value is stamped after the last one of its series, which a faster clock may have stamped.
+                is_stamped_ahead = has_series(second) and second.time_stamp > first.time_stamp
+                if (
+                    self.cluster.posts.index(first) > self.cluster.posts.index(second)
+                    and not is_stamped_ahead
+                ):
+                    raise Violation(f"out of order: {[record.raw for record in own]}")
         return totals
 
     def _strike(self):
