@@ -32,7 +32,8 @@ def test_the_server_sends_every_field_that_a_command_reads(read, sent):
 
 @pytest.mark.heavy
 @pytest.mark.parametrize(
-    "release", ["0.2.0.dev0", "0.1.0", "0.2.0", "0.9.0", "0.10.0", "0.11.0", "0.12.0", "0.13.0", None]
+    "release",
+    ["0.2.0.dev0", "0.1.0", "0.2.0", "0.9.0", "0.10.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0", None],
 )
 def test_commands_read_an_older_node(release, tmp_path):
     with cluster() as c:

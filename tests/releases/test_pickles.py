@@ -50,7 +50,7 @@ print(dayfly.__file__, [(type(each).__name__, str(each)) for each in errors], se
 
 
 # The client's modules were in one folder up to 0.10.0.
-@pytest.mark.parametrize("earlier", ["0.10.0", "0.11.0", "0.12.0", "0.13.0", None])
+@pytest.mark.parametrize("earlier", ["0.10.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0", None])
 def test_a_used_client_a_watch_state_progress_and_errors_load_both_ways(earlier, installed, tmp_path):
     old = unpack(tmp_path / "old", earlier)
 

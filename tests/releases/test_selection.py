@@ -19,7 +19,7 @@ pytestmark = pytest.mark.heavy
 
 
 @pytest.mark.parametrize(
-    "release", ["0.1.0", "0.2.0", "0.7.0", "0.9.0", "0.10.0", "0.11.0", "0.12.0", "0.13.0", None]
+    "release", ["0.1.0", "0.2.0", "0.7.0", "0.9.0", "0.10.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0", None]
 )
 def test_an_earlier_node_serves_several_prefixes_and_a_name(release, tmp_path):
     with cluster() as c:

@@ -34,6 +34,7 @@ with Client(sys.argv[1]).watch(since="all", resume=resume) as watch:
         "0.11.0",
         "0.12.0",
         "0.13.0",
+        "0.14.0",
         None,
         "0.5.0.dev0",
     ],
