@@ -13,7 +13,7 @@ BATCH_CASES_MAX = 1000
 # Further failures probably have the same cause, so the other simulations get the time.
 FAILURES_MAX = 3
 
-_RESULT = re.compile(r"^(\S+::.+?) (PASSED|FAILED|ERROR)\b", re.MULTILINE)
+_RESULT = re.compile(r"^(\S+::.+?) (PASSED|FAILED|ERROR|XFAIL)\b", re.MULTILINE)
 
 
 @dataclass
@@ -82,7 +82,8 @@ class Batch:
     def count(self, output: str, exit_code: int | None) -> list[str]:
         """Count the results in the output of `pytest -v`, and return the commands that repeat the failures.
 
-        `exit_code` is None if the time was up. Cases without a result then count neither way.
+        `exit_code` is None if the time was up. Cases without a result then count neither way. Nor does an
+        expected failure, which is a known limit.
         """
         results = dict(_RESULT.findall(output))  # a failed teardown follows, and replaces, the PASSED
         failed = [case for case in self.cases if results.get(case) in ("FAILED", "ERROR")]

@@ -26,6 +26,7 @@ def long_form():
         ("a FAILED, b[x y] ", None, "FAILED", 0),
         ("a PASSED, a ERROR, b[x y] PASSED", 1, "FAILED", 1),
         ("a PASSED, b[x y] SKIPPED", 0, "FAILED", 1),
+        ("a PASSED, b[x y] XFAIL", 0, "UNFINISHED", 1),
         ("a PASSED, b[x y] ", -9, "FAILED", 1),
         ("a PASSED, b[x y] PASSED", 3, "FAILED", 1),
     ],
