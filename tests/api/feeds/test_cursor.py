@@ -13,15 +13,17 @@ BOOT, OTHER = "0123456789ab", "ba9876543210"
 NOW_MS = 1_800_000_000_000
 
 boots = st.text("0123456789abcdef", min_size=12, max_size=12)
+# A time of 14 digits, from the year 2286 on, always counts as one that a client has named.
+floors_ms = st.integers(0, 10**13 - 1) | st.integers(10**14, 10**15 - 1)
 
 
 @pytest.mark.heavy
-@given(boots, st.integers(0, 10**18 - 1), st.integers(0, 10**15 - 1))
+@given(boots, st.integers(0, 10**18 - 1), floors_ms)
 def test_a_cursor_comes_back_as_the_position_it_was_made_of(boot: str, seq: int, floor_ms: int) -> None:
     assert parse_since(make_cursor(boot, seq, floor_ms), boot, NOW_MS, 7) == Position(seq, floor_ms)
 
 
-@given(boots, boots, st.integers(0, 10**18 - 1), st.integers(0, 10**15 - 1))
+@given(boots, boots, st.integers(0, 10**18 - 1), floors_ms)
 def test_a_cursor_of_another_start_begins_again_and_says_so(a: str, b: str, seq: int, floor_ms: int) -> None:
     """A cursor from another node, or from before a restart, is not an error.
 
@@ -30,6 +32,13 @@ def test_a_cursor_of_another_start_begins_again_and_says_so(a: str, b: str, seq:
     reset = a != b
     expected = Position(0, floor_ms, True) if reset else Position(seq, floor_ms)
     assert parse_since(make_cursor(a, seq, floor_ms), b, NOW_MS, 7) == expected
+
+
+@pytest.mark.parametrize("boot", [BOOT, OTHER])
+@pytest.mark.parametrize("floor_ms", [NOW_MS + 1, 99_999_999_999_000])
+def test_a_cursor_remembers_that_the_client_has_named_a_future_time(boot, floor_ms):
+    position = parse_since(make_cursor(boot, 3, floor_ms, is_deferred=True), BOOT, NOW_MS + 5, 7)
+    assert (position.floor_ms, position.is_deferred) == (floor_ms, True)
 
 
 def test_now_means_after_the_newest() -> None:
