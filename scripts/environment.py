@@ -87,7 +87,9 @@ def prepare(kind: str) -> None:
     if kind == "dev":
         # The quick tests import only a small part of these packages, which Python compiles on first use.
         pip.append("--no-compile")
-    _step("installing the packages", [*pip, "--require-hashes", "-r", str(LOCKS[kind])])
+    # The lock file lists all dependencies. If an old pip resolves them again, it picks the newest release for
+    # one with an extra, such as `hypercorn[trio]`, and then refuses that release for its lack of a hash.
+    _step("installing the packages", [*pip, "--no-deps", "--require-hashes", "-r", str(LOCKS[kind])])
     for each in LOCKS:
         _stamp_path(each).write_text(_stamp(each, version))
         if each == kind:

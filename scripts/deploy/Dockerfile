@@ -13,7 +13,7 @@ RUN python3 -m venv /opt/dayfly
 # For buckets as targets, build with --build-arg LOCK=requirements-s3.lock
 ARG LOCK=requirements-notify.lock
 COPY ${LOCK} requirements.lock
-RUN /opt/dayfly/bin/pip install --no-cache-dir --require-hashes -r requirements.lock
+RUN /opt/dayfly/bin/pip install --no-cache-dir --no-deps --require-hashes -r requirements.lock
 COPY . .
 RUN /opt/dayfly/bin/pip install --no-cache-dir --no-deps . \
     && /opt/dayfly/bin/pip uninstall --yes setuptools pip \

@@ -32,8 +32,9 @@ def build_images(folder):
     (offline / "etc/pip.conf").write_text(PIP_CONF)
     download = [sys.executable, "-m", "pip", "download", "--quiet", "--dest", offline / "wheels"]
     download += ["--python-version=3.13", "--only-binary=:all:"]
-    for wanted in ("hatchling", *(f"-r{code}/requirements-notify.lock" for code in (ROOT, old))):
-        subprocess.run([*download, wanted], check=True)
+    subprocess.run([*download, "hatchling"], check=True)
+    for code in (ROOT, old):
+        subprocess.run([*download, "--no-deps", "-r", code / "requirements-notify.lock"], check=True)
 
     build = examples((ROOT / "docs/deploy/containers.md").read_text())[0].code
     with servers(folder, "builder", system=HOST) as (builder,):

@@ -34,7 +34,7 @@ def bare_machine(home: Path, folder: Path) -> list[str | Path]:
     """Give `home` to the machine's user. Return a prefix that runs a command there, in `folder` of `home`."""
     need(python := SYSTEM / "usr/local/bin/python3", "unshare", "ip", "chroot")
     download = [python, "-B", "-m", "pip", "download", "--quiet", "--dest", home / "wheels"]
-    subprocess.run([*download, "-r", ROOT / "requirements-dev.lock"], check=True)
+    subprocess.run([*download, "--no-deps", "-r", ROOT / "requirements-dev.lock"], check=True)
     subprocess.run(["chown", "-R", USER, home], check=True)
     unshare = ["unshare", "--mount", "--net", "--pid", "--kill-child"]
     return [*unshare, "sh", "-ec", ENTER, "sh", SYSTEM, home, folder]

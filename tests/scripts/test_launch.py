@@ -145,6 +145,34 @@ def with_own_packages(checkout: Path) -> Path:
     return packages
 
 
+def write_wheel(folder: Path, name: str, version: int, metadata: str = "") -> str:
+    """Write the wheel of an empty package, and return its line for a lock file."""
+    info = f"{name}-{version}.dist-info"
+    with zipfile.ZipFile(wheel := folder / f"{name}-{version}-py3-none-any.whl", "w") as archive:
+        archive.writestr(f"{name}/__init__.py", "")
+        archive.writestr(
+            f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n{metadata}"
+        )
+        archive.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
+        archive.writestr(f"{info}/RECORD", "")
+    return f"{name}=={version} --hash=sha256:{hashlib.sha256(wheel.read_bytes()).hexdigest()}\n"
+
+
+@pytest.mark.heavy
+def test_a_newer_release_of_a_locked_package_changes_nothing(checkout: Path) -> None:
+    """quart-trio needs `hypercorn[trio]`. For such an extra, the resolver of Debian 12's pip picks the
+    newest release in spite of the lock file, and then refuses it."""
+    lock = write_wheel(checkout, "app", 1, "Requires-Dist: server[trio]\n")
+    lock += write_wheel(checkout, "server", 1, "Provides-Extra: trio\n")
+    write_wheel(checkout, "server", 2, "Provides-Extra: trio\n")
+    (checkout / "requirements.lock").write_text(lock)
+    packages = with_own_packages(checkout)
+    (packages / "pip").symlink_to(Path(find_spec("pip").origin).parent)
+    ended = prepare(checkout, PIP_NO_INDEX="1", PIP_FIND_LINKS=checkout.as_uri())
+    assert ended.returncode == 0, ended.stderr
+    assert {each.stem for each in packages.glob("*.dist-info")} == {"app-1", "server-1"}
+
+
 def test_after_an_interrupted_unpacking_of_pip_the_last_line_names_the_cure(checkout: Path) -> None:
     """This half of pip can be imported, but not run."""
     (pip := with_own_packages(checkout) / "pip").mkdir()
@@ -197,13 +225,7 @@ def test_a_writable_venv_is_set_up_in_a_clone_that_is_not(checkout: Path) -> Non
 @pytest.mark.heavy
 def test_a_folder_in_the_venv_that_is_not_writable_is_named(checkout: Path) -> None:
     """`sudo ./scripts/test` leaves such folders in the user's own `.venv`."""
-    with zipfile.ZipFile(wheel := checkout / "tiny-1-py3-none-any.whl", "w") as archive:
-        archive.writestr("tiny/__init__.py", "")
-        archive.writestr("tiny-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: tiny\nVersion: 1\n")
-        archive.writestr("tiny-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
-        archive.writestr("tiny-1.dist-info/RECORD", "")
-    digest = hashlib.sha256(wheel.read_bytes()).hexdigest()
-    (checkout / "requirements.lock").write_text(f"tiny==1 --hash=sha256:{digest}\n")
+    (checkout / "requirements.lock").write_text(write_wheel(checkout, "tiny", 1))
     packages = with_own_packages(checkout)
     (packages / "pip").symlink_to(Path(find_spec("pip").origin).parent)
     (packages / "tiny").mkdir(0o555)
