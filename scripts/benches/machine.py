@@ -43,17 +43,28 @@ def others_since(before: Usage) -> dict[str, float]:
     }
 
 
+def _stat(pid: int) -> list[str]:
+    """Return the fields of `/proc/<pid>/stat` after the process name, which may contain spaces."""
+    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+
+
 def cpu_s(pid: int, *, children: bool = False) -> float:
     """User and system time, in ticks of 10 ms. `children` adds the children that the process has reaped."""
-    # The process name in brackets may contain spaces. After it, fields 11 to 14 are utime, stime, cutime and
-    # cstime.
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return sum(map(int, fields[11 : 15 if children else 13])) / _TICKS_PER_S
+    # Fields 11 to 14 are utime, stime, cutime and cstime.
+    return sum(map(int, _stat(pid)[11 : 15 if children else 13])) / _TICKS_PER_S
 
 
 def exact_cpu_s(pid: int) -> float:
-    """Like `cpu_s`, without its ticks."""
-    return time.clock_gettime(~pid << 3 | 2)  # the id that clock_getcpuclockid(3) gives on Linux
+    """Like `cpu_s`, without its ticks.
+
+    The kernel updates the clock of a running thread only at a tick, or when the thread leaves the CPU. So
+    if the main thread is running, wait for that update. Otherwise a short piece of work could read as 0.
+    """
+    clock = ~pid << 3 | 2  # the id that clock_getcpuclockid(3) gives on Linux
+    first_s = time.clock_gettime(clock)
+    while _stat(pid)[0] == "R" and time.clock_gettime(clock) == first_s:
+        time.sleep(0.0001)
+    return time.clock_gettime(clock)
 
 
 def queued_s(pid: int) -> float:

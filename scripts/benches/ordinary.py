@@ -141,9 +141,8 @@ def _medians(turns: dict[str, list[float]], unit: str) -> dict[str, float]:
     figures = {}
     for name, values in turns.items():
         if others := turns.get(f"{name}_against"):
-            # The kernel updates a running process's clock only at a tick, so a short turn can read as 0.
             figures[f"{name}_ratio"] = median(
-                ours / theirs for ours, theirs in zip(values, others, strict=True) if theirs
+                ours / theirs for ours, theirs in zip(values, others, strict=True)
             )
         figures[f"{name}_{unit}"] = median(values)
     return figures

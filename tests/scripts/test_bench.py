@@ -5,12 +5,14 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from scripts.benches.machine import exact_cpu_s
 from scripts.benches.nodes import RECORD_BYTES, Client, bench_cluster, raw_of
 from scripts.benches.posts import WARM_UP_POSTS, load_posts, measure_bare
 from scripts.benches.report import Case, Figures, Step, percentile, run_cases
@@ -295,6 +297,18 @@ def test_help_names_every_measurement() -> None:
 
 
 # --- the parts that decide ------------------------------------------------------------------------------
+
+
+def test_the_cpu_time_of_a_busy_process_grows_with_each_reading():
+    with subprocess.Popen(
+        [sys.executable, "-uc", "print()\nwhile True: pass"], stdout=subprocess.PIPE
+    ) as busy:
+        try:
+            busy.stdout.readline()
+            readings = [exact_cpu_s(busy.pid) for _ in range(20)]
+        finally:
+            busy.kill()
+    assert readings == sorted(set(readings))
 
 
 def test_percentiles_are_values_that_occurred() -> None:
