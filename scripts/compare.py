@@ -104,7 +104,7 @@ def writers(made: Cluster, step: Step, *, count: int) -> Figures:
         idle = [stack.enter_context(closing(Client(node.port))) for _ in range(count)]
         waiting: set[Client] = set()
         node.ask("GET", "/healthz")  # after this answer, the node has accepted all connections
-        start_s, start_us, start_bytes = time.perf_counter(), _cpu_us([node]), written_bytes(node)
+        start_us, start_s, start_bytes = _cpu_us([node]), time.perf_counter(), written_bytes(node)
         while bodies or waiting:
             for client in idle[: len(bodies)]:
                 client.send("POST", "/v1/records", bodies.pop())

@@ -106,7 +106,8 @@ def run(port: int, connections: int, warm_up: int, count: int, pid: int, login: 
         exact_cpu_s(pid) - server_s,
         time.process_time() - own_s,
     )
-    counted = taken_ns[warm_up:]
+    # The posts that were in flight after the warm-up also waited for the reading of the server's clock.
+    counted = taken_ns[warm_up + connections :]
     p50_ms, p99_ms = percentile(counted, 50) / 1e6, percentile(counted, 99) / 1e6
     return {
         "cpu_us_per_request": server_s * 1e6 / count,
