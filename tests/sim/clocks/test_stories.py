@@ -197,6 +197,25 @@ def test_a_pause_holds_while_the_nodes_wait_for_the_right_time(behind_s):
     assert cluster.phone() == []
 
 
+@pytest.mark.parametrize("wrong_by_s", [-600, 600])
+def test_a_failure_that_a_wrong_clock_has_stamped_during_a_pause_does_not_end_its_check(wrong_by_s):
+    cluster = ClockCluster(1)
+    (host,) = cluster.first
+    cluster.define(host, NAME, every(60))
+    cluster.hold(host, NAME, HOUR_S)
+    cluster.run(5)
+    cluster.set_clocks(wrong_by_s)
+    cluster.run(10)
+    cluster.ping(host, NAME, "broken")
+    _, corrected_s = correct(cluster)
+    cluster.release(host, NAME)
+    cluster.run(20)
+    assert cluster.heard(corrected_s) == [f"{NAME} failed during a pause"]
+    assert host.state(NAME) == "failed"
+    cluster.run(70)
+    assert cluster.heard(corrected_s)[1:] == ["missing"]
+
+
 @pytest.mark.heavy
 def test_a_check_that_was_retracted_in_the_future_can_be_defined_again():
     cluster = ClockCluster()

@@ -26,6 +26,7 @@ from validator.series import (
     START_PREFIX,
     ending_of,
     follows_from_plan,
+    is_notice,
     is_planned,
     name_of,
     rank_of,
@@ -270,7 +271,11 @@ class PlanTracker(AdmissionHooks):
         name = name_of(value)
         rank_ms = rank_of(value)[0]
         status = self._checks.status(name, wall_ms)
-        if status is not None and (rank_ms >= status.report.planned or status.fault):
+        # If a wrong clock has stamped the report, a value counts whatever its rank. A notice does not, or a
+        # failure that a pause has held back would end its own check.
+        if status is not None and (
+            rank_ms >= status.report.planned or (status.fault and not is_notice(value))
+        ):
             report = self._checks.report_by_value(value, status, wall_ms)
             if report is not None:
                 # Every node derives this plan, and the one that took the value stores it.
