@@ -442,11 +442,11 @@ class Dial:
 
     def begin(self) -> None:
         world, source = self._host.world, self._host.address
-        if source == self._address:
-            world.own_dials[self._host.name] += 1
         if not (world.passes(source, self._address) and world.passes(self._address, source)):
             self._report_after(DIAL_S, "no answer")
             return
+        if source == self._address:  # Without an answer, a node cannot know that the address is its own.
+            world.own_dials[self._host.name] += 1
         self._host.open_dials.append(self)
         connect_s = world.delay() + world.delay() + world.thin_round_trip_s(source, self._address)
         if connect_s >= DIAL_S:
