@@ -12,9 +12,11 @@ from api.publish import publish
 from cluster.membership.clock_disputes import PLAUSIBLE_FROM_MS, SAME_AGE_S, ClockRefusal, DisputingMember
 from cluster.protocol.messages import WireRecord
 from node.admission import PostedRecord
+from node.apps.alerts.checks.entries import StoredCheck
 from storage import StoreLimits, open_store
 from tests.node.data.clocks import HOUR_MS, YEARS_MS, Clock, accepts, new_key, nodes, until
 from tests.processes import free_port
+from tests.sim.lasting.cluster import every
 from validator import Record
 
 # Only a node that has started this much earlier counts as the older one.
@@ -205,6 +207,21 @@ async def test_records_from_the_future_reach_a_peer_that_confirms_the_corrected_
         assert peer.listing(b"") == node.listing(b"")
         assert [(r.id, r.attributes) for _, r in peer.listing(b"")] == [("a", {}), ("b", {"title": "t"})]
         assert node.ends_at(node.get("a")) <= node.wall_ms() + HOUR_MS
+
+
+@pytest.mark.parametrize("has_recovered", [False, True])
+async def test_a_notice_that_is_stamped_again_does_not_end_its_check(tmp_path, has_recovered):
+    check = StoredCheck(every(3_600), "late", "back", {})
+    async with nodes(tmp_path) as start:
+        node = await start(HOUR_MS)
+        node.plans.report("job", check, "job failed")
+        (failure,) = [record for _, record in node.listing(b"") if record]
+        node.clock.offset_ms = 0
+        if has_recovered:
+            node.plans.report("job", check)
+        peer = await start(join=node)
+        await until(lambda: peer.get(failure.id))
+        assert node.checks.definition("job") == check
 
 
 async def settle(node):

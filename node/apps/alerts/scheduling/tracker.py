@@ -7,7 +7,7 @@ tombstone for a false alarm that a peer offers. All else waits for the scheduler
 from collections.abc import Callable, Iterable, Sequence
 
 from cluster.protocol.table_messages import RegistryEntry
-from eventbus import Event, RecordStored
+from eventbus import Event, RecordStored, RecordSuperseded
 from node.admission.hooks import AdmissionHooks
 from node.apps.alerts.checks.alarms import Alarms
 from node.apps.alerts.checks.checks import Changed, Checks
@@ -118,7 +118,11 @@ class PlanTracker(AdmissionHooks):
 
     def on_events(self, events: Sequence[Event]) -> None:
         """Note the records that were stored, unless `filter_incoming` has."""
+        # A record that `ClockWatch` has stamped again supersedes its first copy. No client has posted it now.
+        winner = None
         for event in events:
+            if type(event) is RecordSuperseded:
+                winner = event.winner
             if type(event) is not RecordStored or type(event.record) is not ExtendedRecord:
                 continue
             if event.source and not self._has_skipped_plans:
@@ -129,7 +133,7 @@ class PlanTracker(AdmissionHooks):
                 continue
             wall_ms = self._wall_ms()
             if not self._note_plan(record, wall_ms):
-                self._note_other(record, wall_ms, is_own=not event.source)
+                self._note_other(record, wall_ms, is_own=not event.source and record is not winner)
 
     def on_no_room(self, record: Record, wall_ms: int) -> None:
         """Let the report in a refused record count all the same, if its check is defined.
