@@ -209,15 +209,17 @@ async def test_records_from_the_future_reach_a_peer_that_confirms_the_corrected_
         assert node.ends_at(node.get("a")) <= node.wall_ms() + HOUR_MS
 
 
-@pytest.mark.parametrize("has_recovered", [False, True])
-async def test_a_notice_that_is_stamped_again_does_not_end_its_check(tmp_path, has_recovered):
+@pytest.mark.parametrize("recovery", ["never", "ahead", "corrected"])
+async def test_a_notice_that_is_stamped_again_does_not_end_its_check(tmp_path, recovery):
     check = StoredCheck(every(3_600), "late", "back", {})
     async with nodes(tmp_path) as start:
         node = await start(HOUR_MS)
         node.plans.report("job", check, "job failed")
         (failure,) = [record for _, record in node.listing(b"") if record]
+        if recovery == "ahead":
+            node.plans.report("job", check)
         node.clock.offset_ms = 0
-        if has_recovered:
+        if recovery == "corrected":
             node.plans.report("job", check)
         peer = await start(join=node)
         await until(lambda: peer.get(failure.id))
