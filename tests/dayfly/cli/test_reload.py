@@ -79,8 +79,9 @@ def test_reload_tells_the_real_result_and_stop_removes_the_file(keys, reload):
         assert node.ask("POST", "/v1/records", "hello", **bearer(local.token)).status == 201
 
         stop_node(local)
-        assert list(nodes_folder().iterdir()) == []
+        assert running_nodes() == []
         assert node.process.wait(60) == 0
+        assert list(nodes_folder().iterdir()) == []
         assert local.token not in node.log.read_text() + repr(local)
 
 
