@@ -218,7 +218,7 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> Parts:
 @pytest.fixture
 def patient_probes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep the clients in this process from taking a node on a busy machine for a frozen one."""
-    monkeypatch.setattr("node.client.http.health.PROBE_S", 30.0)
+    monkeypatch.setattr("dayfly.client.http.health.PROBE_S", 30.0)
 
 
 @pytest.fixture(scope="session")

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from dayfly.bridges.rules import BridgeRules, Incoming
 from dayfly.bridges.source import NewRecord, Report, post_with_retries
-from node.client import Client, NodeRefused, NodeUnreachable
+from dayfly.client import Client, NodeRefused, NodeUnreachable
 
 
 def store(

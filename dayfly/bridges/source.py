@@ -5,10 +5,10 @@ from typing import Any
 
 import msgspec
 
-from node.client import Client, NodeRefused, NodeUnreachable
-from node.client.http.policy import Patience, RequestError
-from node.client.progress import RECONNECT_S
-from node.client.transport import keep_trying
+from dayfly.client import Client, NodeRefused, NodeUnreachable
+from dayfly.client.http.policy import Patience, RequestError
+from dayfly.client.progress import RECONNECT_S
+from dayfly.client.transport import keep_trying
 from node.http_client.media_types import NDJSON
 
 # The JSON of a post. It has an id, so posting it is idempotent.

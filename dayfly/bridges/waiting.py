@@ -9,9 +9,9 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from node.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
-from node.client.exchange import Repeat, Request
-from node.client.http.encoding import record_path, with_query
+from dayfly.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
+from dayfly.client.exchange import Repeat, Request
+from dayfly.client.http.encoding import record_path, with_query
 from node.schema.records import RecordPage
 
 # A longer time between two tries is a delay, as on a slow link or after a suspend.

@@ -1,7 +1,7 @@
 """How the commands read and show the attributes of a record."""
 
 from dayfly.cli.table import byte_size
-from node.client import ReceivedRecord
+from dayfly.client import ReceivedRecord
 from node.inputs.output import shorten_failure
 from node.inputs.priority import PRIORITIES, priority_level
 from validator.manifest import FILE_TYPE, Manifest, parse_manifest

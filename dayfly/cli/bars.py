@@ -12,8 +12,8 @@ from rich.table import Column, Table
 from rich.text import Text
 
 from dayfly.cli.table import byte_size, time_span
-from node.client import CopyView, FileProgress
-from node.client.transfer import OnFileProgress
+from dayfly.client import CopyView, FileProgress
+from dayfly.client.transfer import OnFileProgress
 from node.inputs.names import plain
 
 _DRAW_S = 0.1

@@ -18,7 +18,7 @@ from dayfly.cli.peer_words import (
 )
 from dayfly.cli.reach_words import ISOLATED
 from dayfly.cli.table import print_table, wrapped
-from node.client import Client, DayflyError
+from dayfly.client import Client, DayflyError
 from node.http_client.errors import NodeRefused
 from node.inputs.names import plain
 from node.process.terminal import EXIT_USAGE, end

@@ -4,8 +4,8 @@ from urllib.parse import urlsplit
 
 import click
 
+from dayfly.client.request import BadOption, node_url
 from dayfly.running.local import LocalNode, is_elsewhere, reload_node, running_nodes
-from node.client.request import BadOption, node_url
 from node.http_client.advice import START_ADVICE
 from node.http_client.errors import NodeUnreachable
 from node.inputs.names import plain

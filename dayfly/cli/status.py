@@ -12,9 +12,17 @@ from dayfly.cli.options import json_option, node_options, text_to_send, wants_js
 from dayfly.cli.series.as_commands import define_line
 from dayfly.cli.series.detail import is_fine, print_check
 from dayfly.cli.table import fitted, noted_table_lines, time_span
+from dayfly.client import (
+    BadOption,
+    CheckStatus,
+    Client,
+    DestinationStatus,
+    MachineStatus,
+    NodeRefused,
+    Status,
+)
+from dayfly.client.checks import CheckRequests
 from node.apps.alerts.status.summary import Condition, summarize
-from node.client import BadOption, CheckStatus, Client, DestinationStatus, MachineStatus, NodeRefused, Status
-from node.client.checks import CheckRequests
 from node.process.terminal import EXIT_REFUSED, end, shown_json, tell
 from node.schema.status import CheckDetail
 

@@ -11,7 +11,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 from unittest.mock import patch
 
-from node.client import Client
+from dayfly.client import Client
 from scripts.benches.machine import exact_cpu_s
 from scripts.benches.nodes import bench_cluster, raw_of
 from scripts.benches.report import Figures, Step

@@ -30,7 +30,7 @@ import nats
 import nats.errors
 from nats.aio.msg import Msg
 
-from node.client import Client
+from dayfly.client import Client
 from scripts.benches.nodes import TIMEOUT_S, listens
 from scripts.benches.report import Figures, Step
 from tests.hosts.network import Host, Network

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from node.client import Client
+from dayfly.client import Client
 from scripts.benches.load import Connection, post_request
 from scripts.benches.machine import exact_cpu_s
 from scripts.benches.nodes import Client as BareClient

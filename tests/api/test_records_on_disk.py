@@ -10,9 +10,9 @@ import trio
 from api import HttpLimits
 from api.apps.redis.server import serve_redis
 from api.http.state import ServerState
+from dayfly.client import Client, NodeRefused
 from eventbus import RecordLost
 from node.admission import PostedRecord
-from node.client import Client, NodeRefused
 from node.schema.records import ReceivedRecord
 from tests.api.live import live, post
 from tests.api.rawhttp import RawClient

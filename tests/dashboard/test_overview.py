@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import expect
 
 from cluster.keys.cluster_key import ClusterKey
-from node.client import Client
+from dayfly.client import Client
 from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
 from tests.dashboard.login import admin, log_in

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from dayfly.client import ReceivedRecord
 from docs.examples import original_cluster
 from docs.examples.original_cluster import OriginalRecord, addresses_in, read_message, ttl_for, write_message
-from node.client import ReceivedRecord
 from tests.api.nodes import lone_node
 from tests.installed import Installed
 from validator import TTL_S_MIN

@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from api.http.tls import server_context
+from dayfly.client import Client, NodeRefused
 from node.apps.files.targets import web
-from node.client import Client, NodeRefused
 from node.delivery.endpoint import Endpoint
 from tests import processes
 from tests.api.nodes import lone_node

@@ -14,7 +14,7 @@ import pytest
 from cluster.keys.certificate import ENTROPY_BYTES, Authority
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
 from cluster.system import load_certificate
-from node.client.files.download import destination
+from dayfly.client.files.download import destination
 from node.inputs.names import safe_name, windows_name
 from storage import system
 from storage.data_dir import replace_file

@@ -9,7 +9,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
-from node.client.local_file import read_file
+from dayfly.client.local_file import read_file
 from storage import DataDir, StoreLimits, StoreUnusable, open_store, read_peers, write_peers
 from storage.files.blob import Blob
 from storage.files.blob_store import BlobStore

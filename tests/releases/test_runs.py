@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from cluster.registry.table import RegistryTable
-from node.client import Client, NodeRefused
+from dayfly.client import Client, NodeRefused
 from node.data.saved_registry import SavedRegistry
 from tests.processes import cluster, wait_until
 from tests.releases.queries import checks, texts

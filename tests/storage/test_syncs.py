@@ -14,8 +14,8 @@ from cluster.keys.cluster_key import ClusterKey
 from cluster.protocol.table_messages import RegistryEntry
 from cluster.tokens.entry import Entry, key_of
 from dayfly.cli.keygen import keygen
+from dayfly.client.files.download import save_file
 from node.apps.alerts.spare_file import SpareFile
-from node.client.files.download import save_file
 from node.data.saved_registry import SavedRegistry, read_member_id, write_member_id
 from node.data.saved_tokens import SavedTokens
 from node.data.saved_unsent import read_note, write_note

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.client import Client
+from dayfly.client import Client
 from tests.processes import Cluster, NodeProcess, cluster, wait_until
 
 pytestmark = pytest.mark.heavy

@@ -23,11 +23,11 @@ from typing import Final
 
 from dayfly.bridges.encoder.intake import Intake
 from dayfly.bridges.encoder.messages import DeadLetter
-from node.client import Client, DayflyError
-from node.client.http.policy import Patience
-from node.client.progress import RECONNECT_S
-from node.client.transfer import file_path
-from node.client.transport import keep_trying
+from dayfly.client import Client, DayflyError
+from dayfly.client.http.policy import Patience
+from dayfly.client.progress import RECONNECT_S
+from dayfly.client.transfer import file_path
+from dayfly.client.transport import keep_trying
 from node.delivery.failure import Failure
 
 # In a short queue, the copy of a renewed message comes back within this time, and needs its file again.

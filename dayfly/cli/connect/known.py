@@ -13,8 +13,8 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from dayfly.cli.connect.logins import Login, is_pinned, keep_copy, read_logins
+from dayfly.client.request import RESPONSE_TIMEOUT_S, CertificateChanged, NodeAddress, connect
 from dayfly.running.local import LocalNode, NotThatNode, listed_nodes, proved_connection, running_nodes
-from node.client.request import RESPONSE_TIMEOUT_S, CertificateChanged, NodeAddress, connect
 from node.http_client.advice import RESET_ADVICE, START_ADVICE
 from node.http_client.connection import fingerprint_of, http_connection, unverified_context
 from node.http_client.errors import NodeUnreachable

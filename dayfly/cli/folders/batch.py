@@ -7,8 +7,8 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Literal, TypeVar
 
-from node.client import FileProgress
-from node.client.transfer import OnFileProgress
+from dayfly.client import FileProgress
+from dayfly.client.transfer import OnFileProgress
 
 # A node takes nine uploads at once from one address. Several hide round trips and share the disk's syncs.
 WORKERS = 4

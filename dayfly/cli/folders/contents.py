@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 from dayfly.cli.attributes import manifest_in
 from dayfly.cli.folders.newest import newest_files
 from dayfly.cli.folders.paths import path_of, spellings, unmarked
-from node.client import Client, NodeRefused, ReceivedRecord
-from node.client.files.folders import read_folder
+from dayfly.client import Client, NodeRefused, ReceivedRecord
+from dayfly.client.files.folders import read_folder
 from validator.folder_index import KEPT_BYTES, FolderView, IndexedFile, IndexedFolder
 
 _MISSING = "it has expired, has not arrived, or was lost to an earlier retraction; send the folder again"

@@ -13,10 +13,10 @@ from pathlib import Path
 from dayfly.cli.folders.batch import FileWorkers
 from dayfly.cli.folders.contents import Contents
 from dayfly.cli.folders.saving import BadPath, folded, has_content, is_link, obstacle, path_under, save_under
-from node.client import Client, FileView, NodeRefused, NodeUnreachable
-from node.client.files.download import read_small, set_time, small_batches
-from node.client.request import RESPONSE_TIMEOUT_S
-from node.client.transfer import STALL_S, FileTransfer, OnFileProgress, Outages
+from dayfly.client import Client, FileView, NodeRefused, NodeUnreachable
+from dayfly.client.files.download import read_small, set_time, small_batches
+from dayfly.client.request import RESPONSE_TIMEOUT_S
+from dayfly.client.transfer import STALL_S, FileTransfer, OnFileProgress, Outages
 from node.process.terminal import tell
 from validator.folder_index import IndexedFile, IndexedFolder
 

@@ -34,9 +34,9 @@ from dayfly.cli.folders.saving import (
     save_under,
 )
 from dayfly.cli.table import byte_size
-from node.client import Client, FileView
-from node.client.files.download import is_private, part_path, set_time
-from node.client.progress import FORGET_AFTER_MS
+from dayfly.client import Client, FileView
+from dayfly.client.files.download import is_private, part_path, set_time
+from dayfly.client.progress import FORGET_AFTER_MS
 from storage import system
 
 _STAGE = re.compile(r"\.dayfly-[0-9a-f]{16}", re.IGNORECASE)

@@ -25,11 +25,11 @@ from dayfly.cli.folders.inbox_rules import Version, version_in
 from dayfly.cli.folders.inbox_state import InboxState, state_path
 from dayfly.cli.folders.paths import common_start, is_under
 from dayfly.cli.folders.saving import BadPath
-from node.client import Client, FileView, NodeRefused, NodeUnreachable
-from node.client.files.download import read_small
-from node.client.request import RESPONSE_TIMEOUT_S
-from node.client.transfer import FileTransfer
-from node.client.watching.watch import Watch
+from dayfly.client import Client, FileView, NodeRefused, NodeUnreachable
+from dayfly.client.files.download import read_small
+from dayfly.client.request import RESPONSE_TIMEOUT_S
+from dayfly.client.transfer import FileTransfer
+from dayfly.client.watching.watch import Watch
 from node.process.terminal import EXIT_REFUSED, end
 from storage import system
 

@@ -17,7 +17,7 @@ from dayfly.cli.folders.inbox_state import state_path
 from dayfly.cli.folders.sending import SentFolder
 from dayfly.cli.reach_words import tell_lost
 from dayfly.cli.table import byte_size
-from node.client.transfer import file_path
+from dayfly.client.transfer import file_path
 from node.inputs.names import join_names, plain
 from node.process.terminal import tell
 

@@ -8,11 +8,11 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from dayfly.cli.folders.walk import read_small, stamp
-from node.client import FileView, NodeRefused
-from node.client.files.batches import post_batch
-from node.client.files.upload import as_uploaded
-from node.client.local_file import BadFile, checked_type, mode_and_time
-from node.client.transfer import FileTransfer
+from dayfly.client import FileView, NodeRefused
+from dayfly.client.files.batches import post_batch
+from dayfly.client.files.upload import as_uploaded
+from dayfly.client.local_file import BadFile, checked_type, mode_and_time
+from dayfly.client.transfer import FileTransfer
 from node.inputs.media_types import HEAD_BYTES, type_by_content
 from node.schema.files import BatchFile, BatchRow
 from node.schema.reach import Reach

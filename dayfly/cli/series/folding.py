@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from node.client import ReceivedRecord
+from dayfly.client import ReceivedRecord
 from validator.series import ending_in, name_in
 
 # How many records the default listing reads to fill the screen. A day of one value a minute has 1,440.

@@ -8,8 +8,8 @@ import msgspec
 
 from dayfly.cli.options import wants_json
 from dayfly.cli.table import print_table, time_span, wrapped
-from node.client import Pause, Plan, Series
-from node.client.series import has_failed
+from dayfly.client import Pause, Plan, Series
+from dayfly.client.series import has_failed
 from node.inputs.duration import DAY_S, duration_s
 from node.process.terminal import shown_json, tell
 from node.schema.schedule_words import schedule_text

@@ -4,8 +4,8 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from node.client.http.policy import Patience, RequestError
-from node.client.transport import keep_trying
+from dayfly.client.http.policy import Patience, RequestError
+from dayfly.client.transport import keep_trying
 
 RETRY_S = 30.0
 _PAUSE_S = 0.5

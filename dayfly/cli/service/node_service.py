@@ -14,8 +14,8 @@ from dayfly.cli.service.managers import POLL_S, Manager, install_checked, manage
 from dayfly.cli.service.presence import running_pid, touched_ms
 from dayfly.cli.service.starting import NAME, START_S_MAX, service_nodes
 from dayfly.cli.service.texts import Service, ServiceError
+from dayfly.client import NodeRefused, NodeUnreachable
 from dayfly.running.local import LocalNode, answers, stop_node
-from node.client import NodeRefused, NodeUnreachable
 from node.process.terminal import tell_lines
 from node.settings.config import Config, load
 from node.settings.folders import config_folder, data_folder

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from node.client import Client
+from dayfly.client import Client
 from scripts.benches.day.nodes import day_cluster
 from scripts.benches.day.records import SMALL_BUDGET, Shape, fill
 from scripts.benches.machine import rss_mb

@@ -13,7 +13,7 @@ from api.apps.ntfy.message_id import id_of
 from api.apps.ntfy.resume import ResumeIndex
 from api.feeds.encodings import NdjsonEncoding
 from api.feeds.hub import Feeds
-from node.client import Client
+from dayfly.client import Client
 from tests.api.feeds.records import wire
 from tests.node.data.clocks import nodes, until
 from tests.processes import cluster, free_port, wait_until

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import trio
 
-from node.client import Client
+from dayfly.client import Client
 from tests.api.live import live, post
 from tests.contracts.stores import LIMITS, TTL_MS, EvictingStore
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from dayfly import NodeUnreachable, ReceivedRecord
 from dayfly.bridges.corrections import CorrectingRunner, CorrectingSink
-from node.client.progress import Delivery
+from dayfly.client.progress import Delivery
 
 
 def value(number):

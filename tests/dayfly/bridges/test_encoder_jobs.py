@@ -12,7 +12,7 @@ import pytest
 from dayfly.bridges.encoder import disk_budget, job
 from dayfly.bridges.encoder.job import Encoder
 from dayfly.bridges.encoder.pace import Message, Wait
-from node.client import Client
+from dayfly.client import Client
 from node.delivery.buckets import StoredObject
 from node.delivery.failure import Failure
 from tests.api.nodes import lone_node

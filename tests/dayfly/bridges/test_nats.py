@@ -15,7 +15,7 @@ import nats
 import pytest
 
 from dayfly.bridges.waiting import WaitingRecords
-from node.client import Client
+from dayfly.client import Client
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.dayfly.bridges.nats_operator import CREDS, Key, operator_with

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import pytest
 
 from dayfly.cli.lookup import find_pasted
-from node.client import Client, NodeRefused
+from dayfly.client import Client, NodeRefused
 from node.inputs.names import plain
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, Result, dayfly

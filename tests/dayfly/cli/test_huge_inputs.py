@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from node.client.files.upload import UploadLocations
+from dayfly.client.files.upload import UploadLocations
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
 
 UP = "up --http 127.0.0.1:0 --no-multicast"

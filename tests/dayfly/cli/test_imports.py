@@ -58,8 +58,8 @@ def test_post_loads_neither_the_server_nor_another_command() -> None:
     assert modules & homes == {"dayfly.cli.post.posting"}  # `set` is a form of `post`
     assert not modules & {"api", "eventbus", "node.node", "node.settings.config", "quart", "storage", "trio"}
     assert not modules & {
-        "node.client.checks",
-        "node.client.progress",
+        "dayfly.client.checks",
+        "dayfly.client.progress",
         "node.apps",
         "node.schema.files",
         "validator.manifest",

@@ -7,8 +7,8 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from cluster.system import NO_LINGER
+from dayfly.client import Client, NodeUnreachable
 from dayfly.running.local import LocalNode, registered
-from node.client import Client, NodeUnreachable
 from node.http_client.advice import ANY_ADVICE, RESET_ADVICE, START_ADVICE, TIMEOUT_ADVICE
 from tests.dayfly.cli.login_home import home, run  # noqa: F401 - `home` is an autouse fixture
 from tests.dayfly.commands import ENVIRONMENT, Result

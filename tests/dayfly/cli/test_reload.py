@@ -9,6 +9,7 @@ import pytest
 from cryptography import x509
 
 from dayfly.cli.doctor.certificate import certificate_findings
+from dayfly.client import NodeUnreachable
 from dayfly.running.local import (
     LocalNode,
     ask_as_admin,
@@ -18,7 +19,6 @@ from dayfly.running.local import (
     running_nodes,
     stop_node,
 )
-from node.client import NodeUnreachable
 from node.http_client.connection import fingerprint_of
 from node.settings.self_signed import new_private_key, read_expiry, self_signed
 from tests.api.nodes import lone_node

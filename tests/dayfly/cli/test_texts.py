@@ -12,8 +12,8 @@ from dayfly.bridges import lines
 from dayfly.cli import jobs
 from dayfly.cli.attributes import headline
 from dayfly.cli.main import cli
-from node.client import Client, NodeRefused, WatchState
-from node.client.watching.state_file import StateFile
+from dayfly.client import Client, NodeRefused, WatchState
+from dayfly.client.watching.state_file import StateFile
 from node.process.logs import _escape_control_characters
 from node.settings.signing_keys import new_keys
 from tests.api.nodes import lone_node

@@ -10,9 +10,9 @@ import pytest
 import trio
 
 from dayfly.bridges.sink import SinkRunner, run_command
-from node.client import ReceivedRecord
-from node.client.progress import Delivery
-from node.client.watching.state_file import STATE_BYTES_MAX
+from dayfly.client import ReceivedRecord
+from dayfly.client.progress import Delivery
+from dayfly.client.watching.state_file import STATE_BYTES_MAX
 from node.delivery.sink import Sink
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.watchers import watching

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from node.client import Client, NodeUnreachable
-from node.client.progress import Seen
+from dayfly.client import Client, NodeUnreachable
+from dayfly.client.progress import Seen
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
 from tests.dayfly.commands import COMMAND, ENVIRONMENT

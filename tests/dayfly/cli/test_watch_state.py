@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from node.client.progress import SAVED_MAX
+from dayfly.client.progress import SAVED_MAX
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.watchers import watching
 from tests.processes import wait_until

@@ -8,7 +8,7 @@ import pytest
 
 from api import Credentials, server_context
 from cluster.keys.cluster_key import ClusterKey
-from node.client.request import NodeAddress
+from dayfly.client.request import NodeAddress
 from node.settings.config import load
 from node.settings.key_files import read_cluster_key_file
 from node.settings.signing_keys import new_keys, read_keys

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from cluster.keys.cluster_key import ClusterKey
-from node.client.request import BadOption, NodeAddress
+from dayfly.client.request import BadOption, NodeAddress
 from node.settings import values
 from node.settings.config import Config, load
 from node.settings.sources import ConfigError, gather

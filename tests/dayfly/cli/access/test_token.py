@@ -10,8 +10,8 @@ import pytest
 
 from cluster.tokens.entry import is_token, key_of
 from dayfly.cli.access.token import _end
+from dayfly.client import Client, NodeRefused
 from dayfly.running.local import running_nodes
-from node.client import Client, NodeRefused
 from node.settings.key_files import KeyFileError
 from node.settings.tokens_file import format_line, make_entry, read_tokens_file
 from tests.api.nodes import lone_node

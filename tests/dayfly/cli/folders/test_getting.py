@@ -13,9 +13,9 @@ from dayfly.cli.folders import getting, sending
 from dayfly.cli.folders.contents import find_contents
 from dayfly.cli.folders.getting import save_contents
 from dayfly.cli.main import cli
-from node.client import Client, NodeUnreachable, exchange, transfer
-from node.client.files import download
-from node.client.files.folders import put_index, read_folder
+from dayfly.client import Client, NodeUnreachable, exchange, transfer
+from dayfly.client.files import download
+from dayfly.client.files.folders import put_index, read_folder
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.folders.trees import read, write
 from tests.dayfly.commands import COMMAND, ENVIRONMENT

@@ -10,7 +10,7 @@ import threading
 import pytest
 
 from dayfly.cli.folders.inbox_run import QUICK_BYTES_MAX
-from node.client import Client
+from dayfly.client import Client
 from tests.dayfly.cli.folders.inboxes import inbox, put, tree  # noqa: F401 - a fixture
 from tests.dayfly.commands import dayfly
 from tests.mounts import mounted

@@ -17,8 +17,8 @@ from dayfly.cli.folders.inbox_folder import InboxFolder
 from dayfly.cli.folders.inbox_rules import Version, numbered
 from dayfly.cli.folders.inbox_state import InboxState
 from dayfly.cli.folders.saving import BadPath, path_parts, save_under
-from node.client import Client
-from node.client.files.download import part_path
+from dayfly.client import Client
+from dayfly.client.files.download import part_path
 from tests.mounts import mounted
 from tests.processes import cluster
 

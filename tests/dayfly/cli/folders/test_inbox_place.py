@@ -13,7 +13,7 @@ from dayfly.cli.clock import now_ms
 from dayfly.cli.folders.inbox_place import InboxPlace
 from dayfly.cli.folders.inbox_rules import version_in
 from dayfly.cli.folders.inbox_state import Begun, InboxState, Saved, state_path
-from node.client import Client
+from dayfly.client import Client
 from node.names.new_id import new_id
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.folders.inboxes import inbox, put, tree  # noqa: F401

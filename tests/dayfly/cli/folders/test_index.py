@@ -16,9 +16,9 @@ import pytest
 
 from dayfly.cli.folders.contents import find_contents
 from dayfly.cli.folders.getting import save_contents
-from node.client import Client
-from node.client.files.folders import put_index, read_folder, retract_indexes
-from node.client.transfer import FileTransfer
+from dayfly.client import Client
+from dayfly.client.files.folders import put_index, read_folder, retract_indexes
+from dayfly.client.transfer import FileTransfer
 from tests.api.access.endpoints import ADMIN, private_node
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import answering, dayfly

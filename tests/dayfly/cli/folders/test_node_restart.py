@@ -10,7 +10,7 @@ from dayfly.cli.folders import sending
 from dayfly.cli.folders.contents import find_contents
 from dayfly.cli.folders.getting import save_contents
 from dayfly.cli.main import cli
-from node.client import Client
+from dayfly.client import Client
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import dayfly
 

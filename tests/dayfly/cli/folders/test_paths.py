@@ -7,7 +7,7 @@ import pytest
 
 from dayfly.cli.folders.paths import attributes_for, name_for, path_of, portable_parts
 from dayfly.cli.folders.saving import id_parts, save_under
-from node.client import Client, FileView
+from dayfly.client import Client, FileView
 
 
 def test_a_long_path_gets_a_valid_name_from_which_it_is_restored():

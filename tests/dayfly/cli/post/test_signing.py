@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.client import Client, NodeRefused
+from dayfly.client import Client, NodeRefused
 from node.settings.key_files import KeyFileError
 from node.settings.signing_keys import new_keys, read_signature
 from tests.api.nodes import lone_node

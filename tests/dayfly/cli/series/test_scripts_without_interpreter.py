@@ -6,7 +6,7 @@ import pytest
 
 from dayfly.bridges.sink import run_command
 from dayfly.cli.series.wrapped import run
-from node.client import ReceivedRecord
+from dayfly.client import ReceivedRecord
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="Windows has no such scripts")
 

@@ -19,7 +19,7 @@ from dayfly.cli.main import cli
 from dayfly.cli.service import node_service, texts
 from dayfly.cli.service.node_service import node_manager, service_settings
 from dayfly.cli.service.texts import Service, ServiceError
-from node.client import Client
+from dayfly.client import Client
 from node.process.logs import LOG_FILE_BYTES_MAX
 from tests.dayfly.commands import ENVIRONMENT, Result
 from tests.foreign import need

@@ -3,7 +3,7 @@
 import pytest
 
 from dayfly.cli.service import starting
-from node.client.request import NodeAddress, join_reasons, no_answer
+from dayfly.client.request import NodeAddress, join_reasons, no_answer
 from node.http_client.advice import advice_for
 
 REMOTE = "https://nas.example:8080"

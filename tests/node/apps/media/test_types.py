@@ -4,10 +4,10 @@ import io
 
 import pytest
 
+from dayfly.client.client import Client
+from dayfly.client.local_file import read_file
+from dayfly.client.transfer import FileTransfer
 from node.apps.media.job_index import is_video
-from node.client.client import Client
-from node.client.local_file import read_file
-from node.client.transfer import FileTransfer
 from node.inputs.media_types import type_by_content, type_by_name
 from validator.manifest import Manifest
 
