@@ -37,7 +37,7 @@ Each question has one module:
     schedule        When is the next report due?
     alert_schedule  Which time stamp does an alert get?
     messages        Which records does a check post?
-    legacy          What becomes of a report that has no definition, as earlier releases make it?
+    undefined       What becomes of a report that has no definition?
 
 `entries` is the format, and `checks` reads and writes it. Nothing here does I/O or reads a clock;
 `alerts.scheduling` calls it.

@@ -15,7 +15,7 @@ A failure that a pause has held back is due at the pause's end, and is posted un
 is the reminder of a failed check (`failures`).
 
 A node that was cut off from the reports fires all the same, and that alarm is retracted when the proof
-arrives. A report without a definition is not handled here: see `legacy`.
+arrives. A report without a definition is not handled here: see `undefined`.
 """
 
 from collections.abc import Iterable
@@ -232,7 +232,7 @@ class Alarms:
         return replace(alert, until=max(alert.until, report.due_at + 1), time_stamp=report.due_at + 1)
 
     def _draft(self, status: KnownCheck, alert: LastAlert) -> Draft:
-        report = self._checks.legacy.rank_alert(status, alert.time_stamp)
+        report = self._checks.undefined.rank_alert(status, alert.time_stamp)
         if alert.time_stamp == report.due_at:
             return message_of(self._checks.plan_of(status._replace(report=report)))
         return messages.later_alarm(

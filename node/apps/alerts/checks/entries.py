@@ -51,8 +51,6 @@ UNKNOWN_RUN: Final = GivenRun()
 class StoredCheck(Struct, frozen=True):
     """The definition of a check. `raw` and `attributes` are its alarm's, and `back` is its recovery.
 
-    The last four fields are outside `schedule`, because release 0.3.0 drops what it does not know there.
-
     Attributes:
         failures: it is failed after this many failures in a row. With 0, each failure is posted.
         keep_output: the end of its last failure's output is kept.
@@ -79,8 +77,7 @@ class Report(Struct, frozen=True):
 
     Attributes:
         results: the time and the outcome of the last reports, with the newest last.
-        tolerated: the time of the last result, if that is a failure after which the check stays up. It is no
-            flag, because release 0.3.0 copies it unchanged when it adds a result.
+        tolerated: the time of the last result, if that is a failure after which the check stays up.
         stated: the `StoredCheck.stated` from whose schedule `due_at` follows, if it is not that of the plan.
     """
 

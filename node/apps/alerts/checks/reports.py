@@ -5,8 +5,8 @@ The entry is flooded only if a store has no room for the plan (`Checks.publish_r
 Otherwise a run travels in the plan of its report, and each node makes the same entry from that.
 The comparison of the registries fills the gaps, and `Reports.follow` then makes the union.
 
-Release 0.3.0 derives the entry too. It adds to `results`, and copies `history` unchanged. So a result that is
-newer than the history counts as a run, and this release writes one version higher, which wins the tie.
+An entry that 0.3.0 has stored has its runs only in `results`. So a result that is newer than the history
+counts as a run, and an entry with a history is written one version higher, which wins the tie.
 """
 
 from collections.abc import Sequence
@@ -179,7 +179,7 @@ class Reports:
 
 
 def _history_in(entry: RegistryEntry | None) -> History:
-    """Return the history in an entry, with the results that an earlier release has added since."""
+    """Return the history in an entry, with the results that only `results` has (the format of 0.3.0)."""
     if entry is None:
         return History()
     if not entry.value:

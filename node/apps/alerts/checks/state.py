@@ -54,7 +54,7 @@ def state_of(
     if report.makes_failed:
         return "failed"
     if is_from_the_future(report.planned, wall_ms):
-        # A legacy plan stays silent until its time, so it must not look healthy.
+        # An undefined check stays silent until its time, so it must not look healthy.
         return "failed"
     return "up"
 

@@ -185,7 +185,7 @@ class Scheduler:
     def _fire_plan(self, plan: StoredPlan, wall_ms: int) -> None:
         """Store the message of a plan that is due. The report of a check is left to `Alarms`."""
         if self.checks.pauses.until(plan.name, wall_ms):
-            self.checks.legacy.take_over(plan, wall_ms)
+            self.checks.undefined.take_over(plan, wall_ms)
         if self.checks.owns(plan):
             self.index.due.clear(plan.name)
             return
@@ -197,7 +197,7 @@ class Scheduler:
             self.index.due.set(plan.name, wall_ms + RETRY_MS)
             return
         if result is PostResult.REFUSED:
-            self.checks.legacy.take_over(plan, wall_ms)
+            self.checks.undefined.take_over(plan, wall_ms)
             if self.checks.owns(plan):
                 self.index.due.clear(plan.name)
                 return
@@ -218,7 +218,7 @@ class Scheduler:
                 return
             if wall_ms < self.lifetimes.end_ms(plan):
                 self._copy(plan, wall_ms)
-            elif self.checks.legacy.awaits_take_over(plan, wall_ms):
+            elif self.checks.undefined.awaits_take_over(plan, wall_ms):
                 self.index.copies.set(plan.name, wall_ms + RETRY_MS)
             else:
                 self.tracker.forget(plan.name)

@@ -22,7 +22,7 @@ _VALUES_MAX: Final = 100
 def check_detail(status: KnownCheck, checks: Checks, values: Values, wall_ms: int) -> CheckDetail:
     known = checks.reports.history(status.name)
     senders = known.sender_by_run()
-    # A legacy plan has only its own result.
+    # An undefined check has only its own result.
     runs = [_run(each, senders) for each in known.runs] or [Run(*result) for result in status.report.results]
     output, output_at, output_id = "", None, ""
     kept = checks.outputs.get(status.name)

@@ -58,7 +58,7 @@ async def test_an_ended_check_gets_no_room_past_the_share_but_still_rings(share)
         await expect(it, "a/other")
         assert "rings only once" in (await expect(it, "a/ended"))["warning"]
         assert len(it.node.checks) == 1
-        assert it.node.checks.legacy.status("a/ended", it.node.wall_ms()).state == "up"
+        assert it.node.checks.undefined.status("a/ended", it.node.wall_ms()).state == "up"
 
 
 async def test_a_pause_past_the_share_is_refused_and_one_that_holds_is_renewed(share):

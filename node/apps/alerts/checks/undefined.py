@@ -1,11 +1,12 @@
-"""All that checks do for the sake of releases without a registry (0.2.0 and earlier).
+"""Keep a check ringing that has a report, but no definition.
 
-A *legacy plan* is a report without a definition. Those releases make only such plans, and this one does when
-the registry is full. It is shown as a check with a guessed definition. Its alarm fires once, as a scheduled
-message does. It becomes a real check with its next report, or when the scheduler cannot send that alarm.
+A check is *undefined* if the registry had no room for its definition, or if that has not arrived yet, or was
+lost with a damaged registry. So are the checks in a data directory of 0.2.0, which has no registry.
+It is shown with a guessed definition. Its alarm fires once, as a scheduled message does. It gets a definition
+with its next report, or when the scheduler cannot send that alarm.
 
-Those releases also fire the plans of defined checks, and know nothing of the entries. So an alert must be the
-record that they make, or one that they do not take for false.
+A node that lacks the definition fires the plan of a defined check in this way too. So the alert of a node
+that has it must be the same record, or one that the other does not take for false.
 """
 
 from collections.abc import Callable, Iterator
@@ -23,8 +24,8 @@ from node.apps.alerts.plans.plan import StoredPlan
 from validator.series import MISSING_TAG, tags_in
 
 
-class LegacyPlans:
-    """The legacy plans in `index`. `define` is `Checks.define` for a guess."""
+class UndefinedChecks:
+    """The undefined checks in `index`. `define` is `Checks.define` for a guess."""
 
     def __init__(
         self,
@@ -39,7 +40,7 @@ class LegacyPlans:
         self._define = define
 
     def includes(self, plan: StoredPlan) -> bool:
-        """Return whether this is a legacy plan: a report about which no entry decides."""
+        """Return whether this plan is a report about which no entry decides."""
         if not plan.expects:
             return False
         entry = self._table.get(f"{CHECK}/{plan.name}")
@@ -60,7 +61,7 @@ class LegacyPlans:
                 yield plan.name
 
     def status(self, name: str, wall_ms: int) -> KnownCheck | None:
-        """Return the legacy plan of this name as a check, or None if it has none."""
+        """Return the undefined check of this name, or None if there is none."""
         plan = self._index.get(name)
         if plan is None or not self.includes(plan):
             return None
@@ -71,7 +72,7 @@ class LegacyPlans:
         return status_of(name, _guess_check(plan), report_of(plan, None), last_alert, paused_until, wall_ms)
 
     def take_over(self, plan: StoredPlan, wall_ms: int) -> None:
-        """Define a check from a legacy plan whose alarm is paused or too old. Other plans are left alone.
+        """Define an undefined check whose alarm is paused or too old. Other plans are left alone.
 
         A plan can only fire at its due time. A check waits for the end of a pause, and is never too old.
         """
@@ -79,11 +80,11 @@ class LegacyPlans:
             self._define(plan, _guess_check(plan), wall_ms)
 
     def awaits_take_over(self, plan: StoredPlan, wall_ms: int) -> bool:
-        """Return whether this is a legacy plan with an overdue alarm, which is kept however old it is."""
+        """Return whether this is the overdue alarm of an undefined check, which is kept however old it is."""
         return bool(plan.raw) and plan.due_at <= wall_ms and self.includes(plan)
 
     def stored_plan(self, status: KnownCheck) -> StoredPlan | None:
-        """Return the plan that earlier releases fire for this report. It may have a text of its own."""
+        """Return the plan of this report. It has the alarm's full text, which a definition may have cut."""
         plan = self._index.get(status.name)
         if plan is not None and plan.raw and plan.expects and plan.planned == status.report.planned:
             # A definition without a report may have moved the due time.
@@ -93,8 +94,8 @@ class LegacyPlans:
     def rank_alert(self, status: KnownCheck, time_stamp: int) -> Report:
         """Return the report by which an alert with this time stamp must rank.
 
-        If an earlier release has taken a value or a cancel since the report, it has left an empty plan. It
-        would retract an alert that ranks before that plan.
+        A value or a cancel since the report may have left an empty plan under a check that is still defined.
+        An alert that ranks before that plan would be retracted as false.
         """
         plan = self._index.get(status.name)
         if plan is not None and not plan.id and status.report.planned < plan.planned < time_stamp - 1:
