@@ -62,36 +62,41 @@ async def test_a_request_goes_to_the_proxy_with_its_login(receiver, monkeypatch)
     assert headers["proxy-authorization"] == "Basic bWU6cEBzcw=="
 
 
-async def test_a_request_goes_direct_if_the_proxy_is_dead(receiver, monkeypatch):
+async def test_a_dead_proxy_is_not_bypassed(receiver, monkeypatch):
     monkeypatch.setenv("HTTP_PROXY", f"http://me:hidden@127.0.0.1:{free_port()}")
-    assert await send(f"http://far.test:{receiver.server_port}/hook") is None
-    [(target, headers, _)] = receiver.requests
-    assert target == "/hook"
-    assert "proxy-authorization" not in headers
+    failure = await send(f"http://far.test:{receiver.server_port}/hook")
+    assert not receiver.requests
+    assert "does not answer (through the proxy: " in failure.reason
+    assert "hidden" not in failure.reason
+    assert failure.unreachable
+    assert failure.unconnected
 
 
-async def test_a_request_goes_direct_if_the_proxy_refuses(receiver, monkeypatch):
+async def test_a_proxy_that_refuses_is_not_bypassed(receiver, monkeypatch):
     for name in ("HTTP_PROXY", "HTTPS_PROXY"):
         monkeypatch.setenv(name, f"http://{receiver.host}")
     receiver.answer = (403, {}, b"")
-    url = f"http://far.test:{receiver.server_port}/hook"
-    await send(url)
-    assert [target for target, _, _ in receiver.requests] == [url, "/hook"]
+    site = f"http://far.test:{receiver.server_port}"
+    assert (await send(f"{site}/hook")).reason == f"{site} or the proxy answered 403 Forbidden"
+    assert [target for target, _, _ in receiver.requests] == [f"{site}/hook"]
 
-    assert (await send("http://a.test/")).reason == "http://a.test or the proxy answered 403 Forbidden"
     failure = await send("https://a.test/")
-    assert "through the proxy: it answered 501; direct: Temporary failure" in failure.reason
+    assert failure.reason == "https://a.test does not answer (through the proxy: it answered 501)"
     assert failure.unconnected
 
 
 @pytest.mark.parametrize(
     ("name", "value"),
-    [("ALL_PROXY", "socks5h://me:hidden@proxy.test"), ("HTTPS_PROXY", "https://proxy.test")],
+    [("ALL_PROXY", "socks5h://me:hidden@proxy.test"), ("HTTP_PROXY", "https://proxy.test")],
 )
-async def test_an_error_names_the_proxy_that_was_not_used(monkeypatch, name, value):
+async def test_a_proxy_of_another_kind_is_not_bypassed(receiver, monkeypatch, name, value):
     monkeypatch.setenv(name, value)
-    reason = (await send("https://a.test/")).reason
-    assert f"{name} was not used" in reason
-    assert "hidden" not in reason
-    monkeypatch.setenv("NO_PROXY", "a.test")
-    assert name not in (await send("https://a.test/")).reason
+    url = f"http://far.test:{receiver.server_port}/hook"
+    failure = await send(url)
+    assert not receiver.requests
+    assert f"set {name} to http://HOST:PORT, or add the host to NO_PROXY" in failure.reason
+    assert "hidden" not in failure.reason
+    assert failure.unreachable
+    assert failure.unconnected
+    monkeypatch.setenv("NO_PROXY", "far.test")
+    assert await send(url) is None
