@@ -65,9 +65,9 @@ class AsyncClient:
         timeout_s: float | None = RESPONSE_TIMEOUT_S,
         signing_key_file: str | Path | None = None,
     ) -> None:
-        # A user's test may replace `Client.__init__` with one that has only the arguments of 0.11.0.
-        signing: dict[str, Any] = {} if signing_key_file is None else {"signing_key_file": signing_key_file}
-        self._client = Client(*nodes, user=user, token=token, ca=ca, timeout_s=timeout_s, **signing)
+        self._client = Client(
+            *nodes, user=user, token=token, ca=ca, timeout_s=timeout_s, signing_key_file=signing_key_file
+        )
 
     def close(self) -> None:
         """Close the kept connections. This never waits. See `Client.close`."""
@@ -194,8 +194,6 @@ class AsyncClient:
     ) -> AsyncWatch:
         """Return an async iterator that waits for new records and never ends. See `Client.watch`."""
         watch = partial(self._client.watch, since=since, resume=resume, wait_for_node=wait_for_node)
-        if names is None and not _takes_names(self._client.watch):
-            return AsyncWatch(watch(prefix="" if prefix is None else prefix))
         return AsyncWatch(watch(prefix=prefix, names=names))
 
     def watch_values(self, prefix: str = "", *, wait_for_node: bool = False) -> AsyncValueWatch:
@@ -203,13 +201,8 @@ class AsyncClient:
         return AsyncValueWatch(self._client.watch_values(prefix, wait_for_node=wait_for_node))
 
 
-def _takes_names(watch: Callable[..., object]) -> bool:
-    """Return False for a test double of `Client.watch` that has the signature of 0.8.0."""
-    try:
-        inspect.signature(watch).bind_partial(names=None)
-    except TypeError:
-        return False
-    return True
+TrioClient = AsyncClient
+TrioWatch = AsyncWatch
 
 
 def _report(on_progress: OnFileProgress | None, progress: FileProgress) -> None:

@@ -26,7 +26,6 @@ from dayfly.client.http.patient_socket import PatientSocket
 from dayfly.client.http.policy import Patience, is_node_unwell
 from dayfly.client.http.pool import Connection, ConnectionPool
 from dayfly.client.request import (
-    HEALTH_HEADER,
     NodeAddress,
     NodeResponse,
     NodeSilent,
@@ -271,9 +270,7 @@ class Exchange(msgspec.Struct, kw_only=True):
         self.trouble = trouble_in(response)
         self.incomplete = response.headers.get("dayfly-incomplete", "")
         refusal = refusal_of(self.address, response) if response.status >= 400 else None
-        # A node that does not know the header is of an earlier release. It closes no idle connection at its
-        # limit, so kept connections could lock other clients out.
-        self._may_keep = may_keep and HEALTH_HEADER in response.headers
+        self._may_keep = may_keep
         if refusal is not None:
             raise refusal
         return NodeResponse(self.address, response, connection.sock.set_patience)

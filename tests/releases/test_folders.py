@@ -29,8 +29,8 @@ def git(folder, *arguments):
 
 
 @pytest.mark.heavy
-def test_a_repository_and_its_index_outlast_a_stay_on_an_earlier_release(tmp_path):
-    old, source = unpack(tmp_path / "old", "0.2.0"), tmp_path / "repo"
+def test_a_repository_and_its_index_outlast_a_stay_on_the_last_release(tmp_path):
+    old, source = unpack(tmp_path / "old"), tmp_path / "repo"
     source.mkdir()
     (source / "draft").write_text("a key")
     (source / "draft").chmod(0o600)

@@ -47,7 +47,7 @@ def held_line(id: str, manifest: Manifest, attributes: Mapping[str, str], renew:
 def post_batch(
     transfer: FileTransfer, files: Sequence[tuple[BatchFile, bytes]], query: Mapping[str, str]
 ) -> BatchView:
-    """Post the lines with their bytes. A node of an earlier release refuses with 404 or 405."""
+    """Post the lines with their bytes."""
     encode = msgspec.json.Encoder().encode
     body = b"".join(part for line, data in files for part in (encode(line), b"\n", data))
     headers = {"content-type": OCTETS, "content-length": str(len(body))}

@@ -9,7 +9,7 @@ import msgspec
 from dayfly.client.client import Client
 from dayfly.client.request import RESPONSE_TIMEOUT_S
 from dayfly.client.transfer import BLOCK_BYTES, STALL_S, FileTransfer
-from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.errors import NodeUnreachable
 from node.http_client.media_types import JSON
 from node.schema.folders import IndexReceipt, RetractedIndexes
 from validator.folder_index import INDEX_BYTES_MAX, FolderIndex, FolderView, parse_view
@@ -23,8 +23,8 @@ def put_index(
     ttl: str | None = None,
     wait: Literal["all"] | int = 1,
     wait_s: float | None = None,
-) -> IndexReceipt | None:
-    """Store the index durably. Return None if the node keeps none, as one of an earlier release.
+) -> IndexReceipt:
+    """Store the index durably.
 
     `ttl` is that of the files. Unless `wait` is 1, the receipt says how many nodes have the index.
     """
@@ -40,16 +40,11 @@ def put_index(
         with transfer.ask("PUT", f"{_path(prefix)}?{urlencode(query)}", [body], headers) as response:
             return response.decode(IndexReceipt)
 
-    try:
-        return transfer.retry(attempt)
-    except NodeRefused as refused:
-        if not _keeps_none(refused):
-            raise
-        return None
+    return transfer.retry(attempt)
 
 
 def read_folder(client: Client, prefix: str) -> FolderView:
-    """Return the view of a folder, which is empty if the node keeps no indexes. Raises BadIndex."""
+    """Return the view of a folder. Raises BadIndex."""
     transfer = FileTransfer(client.addresses, RESPONSE_TIMEOUT_S, None, client.transport)
 
     def attempt() -> FolderView:
@@ -61,29 +56,15 @@ def read_folder(client: Client, prefix: str) -> FolderView:
                 raise NodeUnreachable(f"the response of {response.address.node} broke off")
             return parse_view(bytes(data), prefix)
 
-    try:
-        return transfer.retry(attempt)
-    except NodeRefused as refused:
-        if not _keeps_none(refused):
-            raise
-        return FolderView(1)
+    return transfer.retry(attempt)
 
 
 def retract_indexes(client: Client, prefix: str, query: Mapping[str, str | None]) -> RetractedIndexes:
     """Remove all that the indexes say about the folder. `query` may have `wait` and `timeout`."""
     given = urlencode({name: text for name, text in query.items() if text is not None})
-    try:
-        with client.ask("DELETE", f"{_path(prefix)}?{given}") as response:
-            return response.decode(RetractedIndexes)
-    except NodeRefused as refused:
-        if not _keeps_none(refused):
-            raise
-        return RetractedIndexes(0)
+    with client.ask("DELETE", f"{_path(prefix)}?{given}") as response:
+        return response.decode(RetractedIndexes)
 
 
 def _path(prefix: str) -> str:
     return f"/v1/folders/{quote(prefix, safe='')}"
-
-
-def _keeps_none(refused: NodeRefused) -> bool:
-    return refused.status in (404, 405)

@@ -27,7 +27,7 @@ from dayfly.client.http.encoding import attribute_headers, record_path
 from dayfly.client.ids import default_prefix
 from dayfly.client.local_file import BadFile, LocalFile
 from dayfly.client.request import BadOption
-from dayfly.client.series import is_from_old_node, series_path
+from dayfly.client.series import series_path
 from dayfly.client.signing import KeyFileSigner, stored_attributes
 from dayfly.client.transfer import BLOCK_BYTES, STALL_S, FileProgress, FileTransfer, file_path
 from node.http_client.errors import NodeRefused
@@ -188,7 +188,6 @@ class FileSender:
     wait: Literal["all"] | int | None
     wait_s: float | None
     _has_chosen: bool = False
-    _is_old_node: bool = False
 
     def attempt(self) -> FileView:
         """Upload what the node lacks, then wait for other nodes.
@@ -247,10 +246,6 @@ class FileSender:
         except NodeRefused as refused:
             if refused.status in (408, 429, 503):
                 raise
-            manifest = self.file.manifest
-            if self.metadata.signature(manifest):  # an older node checks it without these fields
-                bare = replace(manifest, mode=None, mtime_ms=None)
-                self.file = LocalFile(self.file.stream, self.file.start, bare)
             return False
 
     def _post_record(self, wait_s: float) -> BatchRow:
@@ -279,15 +274,13 @@ class FileSender:
         return query if mtime_ms is None else query | {"mtime_ms": str(mtime_ms)}
 
     def attempt_at_once(self) -> FileView:
-        """Like `attempt`, but usually in one request instead of six. For a small file and an older node."""
+        """Like `attempt`, but usually in one request instead of six. For a proxy that limits batches."""
         if not self.metadata.node_may_version:
             try:
                 self._choose_version()
             except NodeRefused as refused:
                 if refused.code != "forbidden":
                     raise
-        if self.metadata.signature(self.file.manifest):
-            self._post_if_held()
         return self._put()
 
     def _put_or_renew(self) -> FileView:
@@ -335,8 +328,7 @@ class FileSender:
         except NodeRefused as refused:
             if refused.status not in (404, 410):
                 raise
-            self._is_old_node = is_from_old_node(refused)
-        while not self._is_old_node and self._is_retracted():
+        while self._is_retracted():
             self.metadata.skip_id()
         self._has_chosen = True
 
@@ -366,8 +358,6 @@ class FileSender:
             raise
         if file.sha256 != self.file.manifest.sha256:
             why = f"another file has the id {file.id!r}; choose another id with --id"
-            if self._is_old_node:
-                why += ", or upgrade the node: it is of an earlier release, without versions"
             raise NodeRefused(409, "id-conflict", why)
         with self.transfer.ask("GET", f"/v1/records/{quote(file.id, safe='')}") as response:
             if response.decode(ReceivedRecord).attributes != self.metadata.attributes:
@@ -384,7 +374,7 @@ class FileSender:
             with self.transfer.ask("GET", f"/v1/folders/{quote(folder, safe='')}") as response:
                 view = response.decode(FolderView)
         except NodeRefused as refused:
-            if refused.status not in (400, 403, 404, 405):  # no folder has this name, or the node is older
+            if refused.status not in (400, 403):  # no folder has this name, or the token may not read it
                 raise
             return False
         is_listed = any(file.id == self.metadata.id for file in view.files)

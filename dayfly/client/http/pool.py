@@ -15,7 +15,7 @@ from dayfly.client.request import NodeAddress
 # 64 connections from one address.
 CONNECTIONS_MAX = 16
 
-# Nodes before 0.9.0 close an idle connection after 15 s.
+# Well below the idle timeouts of nodes and of common proxies.
 IDLE_S_MAX = 10.0
 
 

@@ -51,7 +51,7 @@ class Absence:
         try:
             wall_ms = int(headers.get("dayfly-wall-ms", ""))
             ttl_ms = int(headers.get("dayfly-ttl-ms", ""))
-        except ValueError:  # Nodes up to 0.9.0 send neither, and the watch works without them.
+        except ValueError:  # A proxy may drop them, and the watch works without them.
             return
         self.check(NodeClock(wall_ms, limits=_Limits(ttl_ms)))
 

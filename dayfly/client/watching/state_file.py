@@ -1,6 +1,6 @@
 """The files of `--state`.
 
-The state file is rewritten a few times a second, and earlier releases read at most `STATE_BYTES_MAX` of it.
+The state file is rewritten a few times a second, and must stay small.
 So it only names the blocks of `WatchState.earlier`, by their hashes. They lie in a second file, which is
 written first, and only when they change. A block that is missing, damaged or not named is not used, so the
 second file can cause a repeat but never a gap.

@@ -6,7 +6,6 @@ import io
 import re
 from enum import Enum
 from pathlib import PurePosixPath
-from unittest.mock import patch
 from uuid import UUID
 
 import pytest
@@ -158,23 +157,6 @@ def test_listings_take_members_of_an_enum(client):
     options = {"since": member("1h"), "prefix": member("listed/"), "search": member("needle")}
     assert [each.id for each in client.list(**options)] == [receipt.id]
     assert [each.id for page in client.pages(**options) for each in page.records] == [receipt.id]
-
-
-def test_the_async_client_calls_a_double_of_watch_with_the_arguments_that_it_has():
-    prefixes = []
-
-    def without_names(self, *, since="now", prefix="", resume=None, wait_for_node=False):
-        prefixes.append(prefix)
-
-    with patch.object(Client, "watch", without_names):
-        AsyncClient("localhost").watch()
-        AsyncClient("localhost").watch(prefix="a/")
-        with pytest.raises(TypeError, match="names"):
-            AsyncClient("localhost").watch(names="a/b")
-    assert prefixes == ["", "a/"]
-    with patch.object(Client, "watch") as mock:
-        AsyncClient("localhost").watch()
-    mock.assert_called_once_with(since="now", prefix=None, names=None, resume=None, wait_for_node=False)
 
 
 def test_a_subclass_of_value_watch_may_keep_its_own_values(client):

@@ -107,17 +107,6 @@ def test_each_method_calls_a_patch_of_its_blocking_form():
                 assert asyncio.run(method("x")) == name
 
 
-def test_a_patched_constructor_need_not_take_signing_key_file():
-    given = []
-
-    def init(self, *nodes, user="", token="", ca=None, timeout_s=None):
-        given.append((nodes, token))
-
-    with mock.patch.object(Client, "__init__", init):
-        AsyncClient("1", token="secret")
-    assert given == [(("1",), "secret")]
-
-
 FIRST_IMPORT = """
 import asyncio
 from unittest import mock

@@ -15,8 +15,8 @@ import trio
 
 from api import HttpLimits
 from dayfly.client import BadOption, Client, NodeRefused, NodeUnreachable, Reach, ReceivedRecord
+from dayfly.client.async_client import TrioClient
 from dayfly.client.request import NodeAddress, NodeResponse
-from dayfly.client.trio_client import TrioClient
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import answering
 from tests.processes import NodeProcess, cluster, free_port, wait_until

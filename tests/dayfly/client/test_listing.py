@@ -1,13 +1,10 @@
 """`Client.list` ends beside posts, and lacks no record that the node had at the call."""
 
 from itertools import islice
-from urllib.parse import parse_qs, urlsplit
 
-import msgspec
 import pytest
 
-from dayfly import AsyncClient, Client, ReceivedRecord
-from tests.dayfly.cli.fake_nodes import impostor
+from dayfly import AsyncClient, Client
 from tests.processes import cluster, free_port, wait_until
 
 
@@ -48,15 +45,3 @@ async def test_a_conflict_during_a_list_leaves_its_winner_in_it():
     assert [record.raw for record in found if record.id == "a/1"] == ["loser", "winner"]
     assert [record.raw for record in found if record.id == "a/8"] == ["winner"]
     assert {record.id for record in found} >= {f"a/{number}" for number in range(10)}
-
-
-@pytest.mark.parametrize("cursors", [["one", "two", "three"], ["a.b.c", "a.b.d", "a.b.e"]])
-def test_a_list_follows_the_made_up_cursors_of_a_test_double(cursors):
-    def answer(path):
-        number = ["all", *cursors].index(parse_qs(urlsplit(path).query)["since"][0])
-        record = ReceivedRecord(f"r{number}", "x", "signature", 1, 2, "digest", 1, cursors[number])
-        page = {"records": [record], "next": cursors[number], "more": number < 2, "reset": False}
-        return msgspec.json.encode(page)
-
-    with impostor(answer) as (url, _), Client(url) as client:
-        assert [record.id for record in client.list()] == ["r0", "r1", "r2"]

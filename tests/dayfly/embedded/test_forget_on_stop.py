@@ -8,7 +8,7 @@ from dayfly import Client, run_node
 from tests.dayfly.cli.owner import key, run  # noqa: F401 - fixtures
 from tests.dayfly.commands import PATIENT
 from tests.processes import cluster, wait_until
-from tests.releases.wheels import unpack
+from tests.releases.wheels import LAST, unpack
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.heavy
@@ -32,7 +32,7 @@ def run_script(c, home, key, **settings):
 
 
 @pytest.mark.parametrize(
-    ("size", "mesh_max", "release"), [(2, 64, "0.11.0"), (5, 4, None)], ids=["old bystander", "partial views"]
+    ("size", "mesh_max", "release"), [(2, 64, LAST), (5, 4, None)], ids=["old bystander", "partial views"]
 )
 def test_only_a_node_that_was_killed_is_missed(key, run, tmp_path, size, mesh_max, release):
     with cluster("--key-file", key, "--mesh-max", str(mesh_max)) as c:

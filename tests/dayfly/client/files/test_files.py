@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from dayfly.client import BadOption, Client, FileProgress, NodeRefused, NodeUnreachable
-from dayfly.client.trio_client import TrioClient
+from dayfly.client.async_client import TrioClient
 from node.inputs.names import safe_name
 from tests.api.nodes import lone_node
 from tests.files import MIB, noise, post_manifest, put, wait_state

@@ -50,13 +50,6 @@ def test_only_requests_that_may_be_repeated_share_a_connection():
     assert connections(mock) == [0, 1, 0, 0, 2, 3, 4]
 
 
-def test_no_connection_to_an_earlier_release_is_kept():
-    with mock_node() as mock, Client(mock.url) as client:
-        client.show("/v1/node")
-        client.show("/v1/node")
-    assert connections(mock) == [0, 1]
-
-
 @pytest.mark.heavy
 @pytest.mark.also_https
 def test_a_fork_has_its_own_connection_and_nobody_has_to_close():
