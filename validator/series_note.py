@@ -1,8 +1,8 @@
 """The hidden record that says to which series a retracted text belonged.
 
-Phones know a notification by its series, and a tombstone cannot carry one: released nodes reject a tombstone
-with attributes. They do store, hide and pass on this note. It has the tombstone's time stamp, so it expires
-with it, and every node that writes it writes the same record.
+Phones know a notification by its series, and a tombstone cannot carry one: the protocol forbids a tombstone
+with attributes. The note has the tombstone's time stamp, so it expires with it, and every node that writes it
+writes the same record.
 """
 
 from hashlib import sha256

@@ -7,7 +7,7 @@ from cluster.files.availability import FETCHING, Availability
 # Up to this size, a file is *small*.
 SMALL_BYTES_MAX: Final = 256 * 1024
 
-# Earlier releases decode 256 frames from one read, and the rest only when more arrives.
+# A peer decodes 256 frames at a time (`FRAMES_MAX`), so it takes all requests of a batch in one step.
 BATCH_FILES_MAX: Final = 250
 
 # A batch ends with the file that reaches this size. Nothing else is asked of the peer meanwhile.

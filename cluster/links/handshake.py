@@ -39,7 +39,7 @@ WE_ARE_OPEN = Bye("open", "this node has no cluster key")
 _TIME_MARK = b"dayfly-time-1"
 TIME_WAIT_S = 10.0
 
-# A member sends its `ClockClaim` just before that, because earlier releases look only at the last bytes.
+# A member sends its `ClockClaim` just before that, because the reader stops at the time.
 _CLAIM_MARK = b"dayfly-claim-1"
 _CLAIM = struct.Struct(f">{len(_CLAIM_MARK)}sBI")
 

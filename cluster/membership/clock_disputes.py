@@ -17,7 +17,7 @@ earlier one goes on, and two that are accepted both do.
 Before all of that, a clock that shows a time before `PLAUSIBLE_FROM_MS` loses, and one that differs from such
 a clock goes on.
 
-Where a claim is missing, as with a new node or an earlier release, a node is taken to be wrong if the other
+Where a claim is missing, as with a new node, a node is taken to be wrong if the other
 side has a link, if its own clock has jumped since a peer last agreed with it, or else if it is the newcomer.
 That is the node that joins the other, or the younger of two that look for each other.
 

@@ -4,8 +4,8 @@ A node has a new id after each start. A member's id stays in its data directory,
 names the node that last ran there.
 
 - Only the machine writes its entry (`own_entry.py`).
-- A member is *present* if its node runs (`liveness.py`). Until its new entry arrives, or if it went back to a
-  release without a registry, a node of its name that is no other member's stands for it.
+- A member is *present* if its node runs (`liveness.py`). Until its new entry arrives, or if it was started
+  without its data directory, a node of its name that is no other member's stands for it.
 - Member facts are slower than entries, and not having heard of a node is no reason to miss it. So while facts
   count, a member is also present until the member list has filled, and for `FILL_S` after it has written its
   entry or ended its absence.
@@ -66,7 +66,7 @@ class MemberValue(Struct, frozen=True):
         address: its peer address as others see it; empty before its first link.
         earlier: the nodes that the entry named before, the latest last.
         optional_joins: its `--join` values that it no longer waits for.
-        enrolled: the start of the node that brought it into the cluster; 0 if an earlier release did.
+        enrolled: the start of the node that brought it into the cluster; 0 if the stored entry lacks it.
     """
 
     name: Name

@@ -96,7 +96,7 @@ class OwnEntry:
         )
 
     def _has_room(self, held: MemberValue | None) -> bool:
-        """Whether this machine is within the limit of members. One from an earlier release always is."""
+        """Whether this machine is within the limit of members. One without `enrolled` always is."""
         others = self._machines.others()
         if len(others) < MEMBERS_MAX:
             return True

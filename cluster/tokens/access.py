@@ -55,5 +55,5 @@ def anonymous_prefixes(entries: Iterable[Entry], wall_ms: int) -> dict[str, list
 
 
 def access_of(bits: int) -> NodeAccess | None:
-    """Decode `Hello.access`. Return None if the node has not said, as older releases do not."""
+    """Decode `Hello.access`. Return None if the node has not said."""
     return NodeAccess(bool(bits & _ANYONE_READS), bool(bits & _ANYONE_POSTS)) if bits & _KNOWN else None

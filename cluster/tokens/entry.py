@@ -69,8 +69,7 @@ class Entry:
     def is_unifiedpush(self) -> bool:
         """Whether it lets in the senders of UnifiedPush.
 
-        That right is stored as an anonymous entry without prefixes, which earlier releases cannot make. They
-        pass it on unchanged, and it allows nothing there.
+        That right is stored as an anonymous entry without prefixes, which no other command makes.
         """
         return self.anonymous and not (self.read or self.post or self.retract)
 

@@ -2,8 +2,8 @@
 
 Both are JSON lines: a header, and then `[key, version, value in base64, crc]` for each entry.
 
-- The *snapshot* has all entries. Release 0.3.0 reads it, and ignores the fields that it does not know. The
-  header lists the `Mark` of each entry, so a reader knows what a damaged file has lost.
+- The *snapshot* has all entries. The header lists the `Mark` of each entry, so a reader knows what a damaged
+  file has lost.
 - The *log* has the changes since the snapshot. Its header says how many bytes of it were acknowledged, so a
   cut is told from a torn write. That header keeps its size, and is overwritten in place.
 
@@ -47,7 +47,7 @@ _LOG_DIGITS: Final = 30
 
 
 class _SnapshotHeader(msgspec.Struct):
-    """Release 0.3.0 writes neither `marks` nor `crc`."""
+    """A file of 0.3.0 has neither `marks` nor `crc`."""
 
     version: int
     sha256: str = ""

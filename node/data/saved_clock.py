@@ -54,8 +54,8 @@ class SavedClock:
             self._written_ms = msgspec.json.decode(read_text(self._path), type=_Saved).wall_ms
         self._disputes.saved_ms = self._written_ms
         if self._written_ms is None:
-            # Earlier releases save no time, but each version in the registry is one. This node's own entry
-            # may be from this start.
+            # The file is missing or damaged, but each version in the registry is a time too. This node's own
+            # entry may be from this start.
             own_key = f"{MEMBER}/{cluster.registry.machines.own_id}"
             versions = (entry.version for entry in cluster.registry.table if entry.key != own_key)
             self._disputes.saved_ms = max(versions, default=None)

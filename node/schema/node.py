@@ -12,8 +12,8 @@ class AccessView(msgspec.Struct, frozen=True):
     needed) or `open`. `exposed` lists the ways in from other machines: `HTTP port`, `Redis port`, `proxy`.
     `anonymous` has, by right, the prefixes that the token table opens to clients without credentials.
     `open_peers` names the running nodes on which such clients can read or post, and `unknown_peers` those
-    that have not said, such as older releases. `unencrypted` names the valid tokens that have come to this
-    node unencrypted from another machine."""
+    that have not said. `unencrypted` names the valid tokens that have come to this node unencrypted
+    from another machine."""
 
     writing: str
     reading: str

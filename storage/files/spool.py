@@ -134,7 +134,7 @@ class Spool:
             self.size = self._synced
             self._file_hasher = FileHasher()
             self._hashing = None
-            # Releases up to 0.11.0 trust the size, and a target that reads along must not get these bytes.
+            # A target that reads along must not get these bytes.
             with suppress(OSError):
                 os.truncate(self.folder / BYTES_NAME, self.size)
 

@@ -3,9 +3,9 @@
 The row key is the time stamp and the digest. So expired rows are contiguous and cheap to delete, and every
 row carries its own checksum.
 
-A file stays at schema version 1, which older releases can read, until the first extended record adds the
-`label` column. The table `place_v1` (see `places.py`) is added when it is first needed. Older releases ignore
-it, so it may lack rows, or have some whose records are gone.
+A file stays at schema version 1 until the first extended record adds the `label` column, so opening it needs
+no write. The table `place_v1` (see `places.py`) is added when it is first needed. A stored file may lack rows
+there, or have some whose records are gone.
 
 Durability rests on these settings of SQLite (https://www.sqlite.org/pragma.html):
 

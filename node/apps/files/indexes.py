@@ -1,6 +1,5 @@
 """Keep the indexes of folders as hidden files.
 
-Earlier releases reserve the prefix of their ids too, so those nodes store and pass them on, and show none.
 The manifest's `message` is the folder's prefix, so a node reads only the indexes that concern a request.
 """
 

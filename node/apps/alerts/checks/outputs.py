@@ -1,7 +1,7 @@
 """The end of a check's last failure, which `StoredCheck.keep_output` keeps in `output/NAME`.
 
 The node that takes the failure writes the entry. Every node erases it as soon as it sees a reason to, because
-the node that caused it may be of a release without this entry:
+the node that caused it may not have had this entry yet:
 
 - The check has ended, or was stated without the option.
 - The failure was retracted.
