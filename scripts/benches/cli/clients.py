@@ -29,7 +29,7 @@ bench = click.Group()
 
 
 def _checkout(_context: click.Context, _parameter: click.Parameter, path: Path | None) -> Path | None:
-    if path and not (path / "node" / "__main__.py").exists():
+    if path and not (path / "dayfly" / "__main__.py").exists():
         raise click.UsageError(f"{path} is not a checkout of Dayfly")
     return path
 

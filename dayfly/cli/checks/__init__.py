@@ -1,1 +1,0 @@
-"""The name of `dayfly.cli.doctor` in earlier releases."""

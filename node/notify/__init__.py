@@ -1,1 +1,0 @@
-"""The import paths of earlier releases. The code is in `node.apps.alerts.notify`."""
