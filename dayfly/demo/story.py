@@ -125,6 +125,7 @@ class DemoSettings:
         down_after: empty if the nodes do not watch each other.
         further: the arguments of `dayfly up` for one more node.
         takes_md5: whether a post's signature is its MD5. Any other needs a key, so no example can show it.
+        has_other_node: whether a command without `--node` may go to another node, as after a login.
     """
 
     count: int
@@ -137,6 +138,7 @@ class DemoSettings:
     down_after: str = ""
     further: tuple[str, ...] = ()
     takes_md5: bool = True
+    has_other_node: bool = False
 
     @property
     def headline(self) -> str:
@@ -177,7 +179,7 @@ class DemoSettings:
         if not self.takes_md5:
             post = [CURL, f"{first.url}/v1/records", "-d", "hello"]
         by_command = [*self.command, "post", "hello"]
-        if first.http_port != 8080:
+        if first.http_port != 8080 or self.has_other_node:
             by_command += ["--node", first.url]
         return [post, [CURL, "-X", "POST", f"{nodes[-1].url}/listAllRecentData"], by_command]
 

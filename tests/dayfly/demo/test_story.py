@@ -87,6 +87,8 @@ def test_lines_to_try_name_the_port_only_where_they_must() -> None:
     assert PLAN.tries([AMBER, BIRCH])[2] == "./scripts/dayfly post hello"
     elsewhere = replace(AMBER, http_port=9000)
     assert PLAN.tries([elsewhere, BIRCH])[2] == "./scripts/dayfly post hello --node http://127.0.0.1:9000"
+    after_login = replace(PLAN, has_other_node=True)
+    assert after_login.tries([AMBER, BIRCH])[2] == "./scripts/dayfly post hello --node http://127.0.0.1:8080"
 
 
 @pytest.mark.parametrize("links", ["open", "encrypted, key 0123456789abcdef"])

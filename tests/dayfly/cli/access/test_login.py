@@ -9,7 +9,7 @@ import pytest
 
 from dayfly.cli.connect import default_node
 from dayfly.cli.connect.known import KnownAddress
-from dayfly.cli.connect.logins import logins_path
+from dayfly.cli.connect.logins import Login, logins_path, write_logins
 from dayfly.running.local import LocalNode, registered, running_nodes
 from node.http_client.errors import NodeUnreachable
 from tests.api.nodes import lone_node
@@ -50,7 +50,10 @@ def test_commands_reach_the_closed_node_and_flags_win(tmp_path, monkeypatch):
         port = default_node.NODE_DEFAULT.rpartition(":")[2]
         with impostor(lambda _: b'{"cluster": "demo-1"}') as (url, seen):
             monkeypatch.setattr(default_node, "NODE_DEFAULT", url)
-            assert "using the demo" in run("list").stderr
+            assert run("post", "secret").exit_code == 0
+            (tmp_path / "dayfly.toml").unlink()  # A private node that was started with flags wins too.
+            assert "secret" in run("list").stdout
+            assert not [request for request in seen if "/v1/node" not in request]
             assert "authorization" not in "".join(seen).lower()
         assert run("list", "--node", f"{port},{node.port}").exit_code == 0
 
@@ -133,6 +136,22 @@ def test_a_restarting_node_is_not_asked_without_its_token():
         node.start().wait_ready()
         with closing(address.connection()) as connection:
             connection.connect()
+
+
+def test_a_login_or_a_private_set_up_wins_over_a_demo(tmp_path, monkeypatch):
+    """That also holds while their node is down."""
+    own = f"http://127.0.0.1:{free_port()}"
+    with impostor(lambda _: b'{"cluster": "demo-1"}') as (demo, _):
+        monkeypatch.setattr(default_node, "NODE_DEFAULT", demo)
+        assert default_node.usual_node() == demo
+        assert not default_node.has_other_node()
+        write_logins([Login("https://desk:8080", "token")])
+        assert default_node.usual_node() == "https://desk:8080"
+        assert default_node.has_other_node()
+        write_logins([])
+        set_up(tmp_path, own)
+        assert default_node.usual_node() == own
+        assert default_node.has_other_node()
 
 
 def test_a_token_that_may_only_post_logs_in(tmp_path, monkeypatch):
