@@ -47,7 +47,7 @@ class NamedTokens:
     def public(self, base: Grant) -> Grant:
         """Return `base`, the rights of everybody by the flags, with those of the anonymous entries."""
         entries = self.table.anonymous()
-        if not entries or not self.table.is_ready:
+        if not entries or not self.table.is_usable:
             return base
         now_ms = self._wall_ms()
         valid = tuple(entry for entry in entries if entry.is_valid(now_ms))

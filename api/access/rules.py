@@ -277,7 +277,7 @@ class Access:
         named = self.named
         if named is None or (entry := named.table.get(key)) is None or entry.anonymous:
             return None
-        if not (named.table.is_ready or entry.revoked):
+        if not (named.table.is_usable or entry.revoked):
             return not_ready()
         grant = named.grant(entry, self.anonymous)
         return self._unauthorized(grant) if isinstance(grant, str) else grant
@@ -340,7 +340,7 @@ class Access:
 
     def _refuse_anonymous(self, writes: bool, is_push: bool) -> Problem:
         table = self.named.table if self.named is not None else None
-        waiting = table.anonymous() if table and not table.is_ready else ()
+        waiting = table.anonymous() if table and not table.is_usable else ()
         if any(e.post or (is_push and e.is_unifiedpush) if writes else e.read for e in waiting):
             return not_ready()
         return self._unauthorized(

@@ -128,7 +128,7 @@ class Sessions:
             return self._of_flag(session)
         key = bytes.fromhex(session.subject)
         entry = self.table.get(key)
-        if entry is not None and self.table.is_ready and entry.is_expired(self.wall_ms()):
+        if entry is not None and self.table.is_usable and entry.is_expired(self.wall_ms()):
             EXPIRED_LOGIN.set(entry)
             return "revoked"
         grant = self.access.grant_of_key(key)

@@ -29,6 +29,7 @@ class Exchange(Generic[E]):
 
     Attributes:
         awaited: the peers whose tables have not yet arrived, of those for which `link_up` was told to wait.
+        has_compared: whether the table of any peer has arrived since the start.
         on_compared: is called once for each link, when the peer's table has arrived. It gets the peer and the
             hashes in its `Hello`.
     """
@@ -42,6 +43,7 @@ class Exchange(Generic[E]):
         self._peers: dict[bytes, float] = {}  # when each may next be answered
         self.polls = Polls(node_id, self.table, self._peers.keys())
         self.awaited: set[bytes] = set()
+        self.has_compared = False
         self.on_compared: Callable[[bytes, bytes], None] = lambda _peer, _hashes: None
         self._first_hashes: dict[bytes, bytes] = {}  # by peer, until its table has arrived
         self.deadline_s: float | None = None  # when the peers next get the hash; None without peers
@@ -122,6 +124,7 @@ class Exchange(Generic[E]):
             return [io.CloseLink(peer, "protocol", f"the peer sent an invalid entry: {error}")]
         if not message.more and peer in self._first_hashes:
             self.awaited.discard(peer)
+            self.has_compared = True
             self.on_compared(peer, self._first_hashes.pop(peer))
         return self._merge(entries, peer)
 

@@ -79,6 +79,6 @@ async def test_a_starting_node_honours_no_entry_that_a_peer_may_have_revoked(mon
     async with closed() as node:
         node.node.tokens.set_local([PUBLIC])
         assert await status(node, "GET", "/v1/records") == 200
-        monkeypatch.setattr(type(node.node.tokens), "is_ready", False)
+        monkeypatch.setattr(type(node.node.tokens), "is_usable", False)
         assert await status(node, "GET", "/v1/records") == 503
         assert await status(node, "POST", "/v1/session", body=login) == 503

@@ -133,7 +133,7 @@ async def test_keepalives_on_request_come_between_records_and_tell_of_trouble(vi
 async def test_an_event_source_is_dropped_where_others_get_503(path, monkeypatch):
     known, unknown = "Authorization: Bearer known", "Authorization: Bearer tk_" + "0" * 29
     async with live(access=Access(credentials=Credentials(read_token=sha256(b"known").digest()))) as it:
-        monkeypatch.setattr(type(it.node.tokens), "is_ready", False)
+        monkeypatch.setattr(type(it.node.tokens), "is_usable", False)
         it.feeds.close()
         for login in (known, unknown):
             assert await (await it.get(path, login, *EVENT_SOURCE)).rest() == b""
