@@ -74,14 +74,13 @@ class FileMetadata:
         self._signer = None if key is None else KeyFileSigner(key)
         self.attributes = stored_attributes({**attributes, "type": FILE_TYPE}, ttl)
         prefix = "" if self._signer is None else self._signer.prefix
-        # Programs rely on the default id of `.env` being `env`.
-        self.id = prefix + name.lstrip(".") if id is None else id
+        self.id = prefix + name if id is None else id
         if not self.id.startswith(prefix):
             raise BadOption(f"--id: with this key, an id must begin with {prefix!r}")
         # The name under which the file is versioned, or None if it is not. If there is such a name, `id` and
         # the attribute `series` can later change to those of a version.
         self.series_name = self.id if version and "series" not in attributes else None
-        self._unplaced = name.lstrip(".") if id is None else None
+        self._unplaced = name if id is None else None
         self.renews = False  # whether the newest version's bytes also become a new version
         self.replaces = ""  # the id of the version with other bytes that this one follows, if known
 

@@ -100,14 +100,14 @@ def test_a_file_is_found_as_it_looks_and_keeps_its_name(run, tmp_path, name, typ
 
 
 @pytest.mark.heavy
-def test_a_file_with_a_leading_dot_is_found(node, run, tmp_path):
-    (tmp_path / ".env").write_text("A=1")
-    assert run("send", ".env").lines[0]["id"] == "env"
-    assert run("get", ".env").out == "A=1"
-    put(node, "profile", b"another file")
-    put(node, "ann/npmrc?name=.npmrc", b"signed")
-    assert find_pasted(Client(node.url), ".profile") is None
-    assert find_pasted(Client(node.url), "ann/.npmrc").id == "ann/npmrc"
+def test_a_leading_dot_is_part_of_the_id(run, tmp_path):
+    names = [".env", "env", ".later", ".media"]
+    for version in "12":
+        for name in names:
+            (tmp_path / name).write_text(name + version)
+        assert run("send", *names).code == 0
+        assert [run("get", name).out for name in names] == [name + version for name in names]
+    assert run("send", "--prefix", "ann/", ".env").lines[0]["id"] == "ann/.env"
 
 
 @pytest.mark.heavy

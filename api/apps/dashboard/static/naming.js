@@ -58,7 +58,7 @@ export const isPicture = ({ type, name }) =>
  * replace its copy.
  */
 export async function* namesFor(file, signal) {
-  const name = file.name.replace(/^\.+/, "");
+  const { name } = file;
   if (name && !isPicture(file)) yield name;
   const ending = /\.\w{1,10}$/.exec(name)?.[0] ?? "";
   const stem = name.slice(0, name.length - ending.length);
