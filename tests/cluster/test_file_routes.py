@@ -20,7 +20,7 @@ def routes(me: str, edges: str, off: str = "", old: str = "") -> Routes:
     "mesh",
     [
         routes("a", " ".join(map("".join, combinations("abcde", 2))), off="c"),
-        routes("a", "ab ac", old="bc"),  # nobody says whether two nodes of an earlier release are linked
+        routes("a", "ab ac", old="bc"),  # nobody says whether two leaves are linked
     ],
 )
 def test_nothing_is_passed_on_in_a_full_mesh(mesh: Routes) -> None:

@@ -120,7 +120,7 @@ class DrivenHost(Host):
 
 
 class RegistryHost(DrivenHost):
-    """It has the registry, unless it is `released`. A subclass supplies `save()`."""
+    """It has the registry. A subclass supplies `save()`."""
 
     def start_alerts(self, expired=()):
         super().start_alerts(
@@ -146,7 +146,7 @@ class RegistryHost(DrivenHost):
         return True  # The simulated disk gets the id together with the registry.
 
     def hello(self, seen=""):
-        features = [LINKS_FEATURE] + [REGISTRY_FEATURE, SETTLED_FEATURE] * (not self.released)
+        features = [LINKS_FEATURE, REGISTRY_FEATURE, SETTLED_FEATURE]
         return structs.replace(
             super().hello(seen), features=features, registry=self.engine.registry_table.hashes
         )

@@ -18,7 +18,7 @@ def linked(*offsets_ms: int, ttl_ms: int) -> tuple[World, list[Host]]:
 
 
 def test_a_node_that_was_cut_off_is_told_of_tombstones_that_end_soon() -> None:
-    """Its text has less than two minutes left, which the pings of a node of 0.7.0 leave out."""
+    """Its text has less than two minutes left, which a session behind a backlog leaves out."""
     world, (one, other) = linked(0, 0, ttl_ms=TTL_MS)
     one.submit("id", "a secret")
     world.run(1)

@@ -142,7 +142,7 @@ async def next_flags(peer, kind):
         (0, [], "auto", 0),
         (0, [ZLIB_FEATURE], "off", 0),
     ],
-    ids=["slow link", "local link", "earlier release", "turned off"],
+    ids=["slow link", "local link", "turned off at the peer", "turned off"],
 )
 async def test_pushes_answers_and_pages_are_compressed(monkeypatch, local_rtt_s, features, setting, flag):
     monkeypatch.setattr("cluster.membership.peers.LOCAL_RTT_S_MAX", local_rtt_s)

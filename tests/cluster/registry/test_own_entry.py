@@ -141,7 +141,7 @@ def test_the_later_of_two_twins_takes_a_new_id(twin, started, earlier, id):
         pytest.param({"a": 5, "z": 7}, 8, ["-member/own"], id="it enrolled last"),
         pytest.param({"a": 5, "z": 7}, 7, ENROLS, id="a tie, and it has the lower id"),
         pytest.param({"a": 5, "b": 7}, 7, ["-member/own"], id="a tie, and it has the higher id"),
-        pytest.param({"a": 0, "b": 0}, 0, ENROLS, id="an earlier release enrolled it"),
+        pytest.param({"a": 0, "b": 0}, 0, ENROLS, id="its entry lacks the time"),
     ],
 )
 def test_the_last_to_enrol_withdraws_from_a_full_registry(monkeypatch, others, enrolled, written):

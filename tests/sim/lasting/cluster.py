@@ -61,7 +61,7 @@ class CheckCluster(Cluster):
         return self._reported(host, host.plans.report(name, host.status(name).check, failure, run))
 
     def expect(self, host, name, within_s, back="back"):
-        """Store a report without a definition, as release 0.2.0 does."""
+        """Store a report without a definition, as a node with a full registry does."""
         due_ms = host.wall_ms() + within_s * 1000
         return self._reported(host, host.plans.schedule(name, PostedRecord("missing"), due_ms, back))
 

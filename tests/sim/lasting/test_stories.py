@@ -174,7 +174,7 @@ def test_a_delete_neither_disarms_a_check_of_values_nor_withdraws_its_alarm(is_l
     assert cluster.standing() == ["alarm"]
 
 
-def test_after_a_cancel_on_an_earlier_release_the_alarm_ranks_where_that_release_keeps_it():
+def test_the_alarm_of_a_check_that_is_still_defined_ranks_after_an_empty_plan():
     cluster = CheckCluster((0,))
     (host,) = cluster.first
     plan = cluster.define(host, NAME, every(10))

@@ -22,7 +22,6 @@ class Cluster:
         ttl_s=600,
         seed=1,
         delay_s=(0.001, 0.01),
-        released=(),
         watch=None,
         walls=(),
     ):
@@ -30,7 +29,6 @@ class Cluster:
         self.world.walls = set(walls)
         self.promises = self.promises_type(self.world)
         self.machines = [self._new_machine(n, offset) for n, offset in enumerate(offsets_ms)]
-        self._released = {self.machines[n] for n in released}
         self._disks = {}
         self._values = 0
         self.first = [self.start(machine) for machine in self.machines]
@@ -85,7 +83,7 @@ class Cluster:
         self._fault()
         self.world.dark.discard(machine.address)
         journal, saved = self._disks.pop(machine, ((), ()))
-        return self.host_type(self.world, machine, self.promises, journal, saved, machine in self._released)
+        return self.host_type(self.world, machine, self.promises, journal, saved)
 
     def stop(self, host, how="kill", disk=True):
         """`how` is "kill", "power" or "leave"."""

@@ -12,25 +12,23 @@ from validator.series import name_of, rank_of
 
 
 class PlanHost(DrivenHost):
-    """`released`: like a node from before 0.2.0, it stores and forwards plans without reading them.
+    """A node that fires plans.
 
     Attributes:
         seen: by name, when each rank first arrived. Unlike the index, it does not depend on the rule.
         shown: by id, when each message reached the feeds.
     """
 
-    def __init__(self, world, machine, promises, journal=(), saved=(), released=False):
+    def __init__(self, world, machine, promises, journal=(), saved=()):
         super().__init__(world, machine, saved=saved)
-        self.promises, self.released = promises, released
+        self.promises = promises
         self.seen, self.shown, self.tombstones = {}, {}, {}
         living = [record for record in journal if record.ends_at(self.ttl_ms) > self.wall_ms()]
         with self.store.restoring():
             self.store.add_many(living, self.wall_ms())
-        for record in living if released else journal:
+        for record in journal:
             self._see(record)
-        if not released:
-            expired = [record for record in journal if record not in living and read_plan(record)]
-            self.start_alerts(expired)
+        self.start_alerts([record for record in journal if record not in living and read_plan(record)])
         self.bus.listen(self._on_events)
 
     def holds(self, plan):

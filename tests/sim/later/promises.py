@@ -84,7 +84,7 @@ class Promises:
 
     def _check_relayed(self, host, plan):
         ranks = host.seen.get(plan.name, ())
-        if not host.released and any(
+        if any(
             post.plan and post.rank in ranks and plan.planned < post.rank < plan.due_at
             for post in self.posts[plan.name][-1:]
         ):
@@ -99,9 +99,6 @@ class Promises:
         by_s = self.world.now_s - (0.0 if other is host else RELAY_S)
         seen = other.seen.get(plan.name, {})
         later = [post for post in self.posts[plan.name] if post.rank > plan.planned]
-        if other.released:  # it forgets what has expired, and makes no copies
-            held = {p.planned for p in map(read_plan, other.page()) if p and p.name == plan.name}
-            return any(post.rank in held and seen[post.rank] <= by_s for post in later)
         return other.tombstones.get(plan.id, by_s + 1) <= by_s or any(
             post.rank in seen
             and (seen[post.rank] <= by_s or (post.host is other and post.rank < plan.due_at))
@@ -118,7 +115,7 @@ class Promises:
             return
         slowest_ms = min(host.wall_ms() for host in living)
         allowed_ms = 2_000 if calm_s > LATEST_S + REACHED_S else LATEST_S * 1000
-        for host in (host for host in living if not host.released):
+        for host in living:
             for plan in host.plans.waiting():
                 if slowest_ms > plan.due_at + allowed_ms:
                     raise Violation(f"late: {host} has not fired {plan} at {slowest_ms}")
@@ -135,7 +132,7 @@ class Promises:
             self.world.totals["withdrawn"] += plan.id in self.messages and not holders
         for name, posts in self.posts.items():
             last = max(posts, key=lambda post: post.rank)
-            if not any(last.rank in host.seen.get(name, ()) for host in living if not host.released):
+            if not any(last.rank in host.seen.get(name, ()) for host in living):
                 continue  # it ended with the nodes that had it
             if last.plan and not self.is_false(last.plan) and not living[0].holds(last.plan):
                 raise Violation(f"lost: {last.plan}")

@@ -19,7 +19,6 @@ class Run:
             [rng.randint(-skew_ms, skew_ms) for _ in range(count)],
             seed=seed,
             delay_s=rng.choice(((0.0005, 0.002), (0.005, 0.1))),
-            released=[0] * (count > 2 and rng.random() < 0.3),
             watch=watch,
         )
         self.world, self.promises = self.cluster.world, self.cluster.promises
@@ -51,7 +50,7 @@ class Run:
 
     def _client(self, name):
         rng, cluster, within_s = self.rng, self.cluster, WITHIN_S[name]
-        if hosts := [host for host in self.world.living() if not (host.paused or host.released)]:
+        if hosts := [host for host in self.world.living() if not host.paused]:
             host, draw = rng.choice(hosts), rng.random()
             if draw < 0.85:
                 cluster.expect(host, name, within_s, rng.choice(("", "back")))

@@ -75,18 +75,6 @@ def test_a_renewal_counts_although_its_node_is_behind():
     assert list(cluster.promises.messages) == [plan.id]
 
 
-@heavy
-def test_a_released_node_carries_the_plan_and_shows_only_the_message():
-    cluster, old, a = settled((0, 0), released=[0])
-    plan = cluster.expect(a, "job", 100)
-    cluster.run(30)
-    cluster.stop(a, disk=False)
-    cluster.start(a.machine)
-    cluster.run(60)
-    assert old.listing() == []
-    assert cluster.run_until_shown(plan, 60) < 2
-
-
 # --- no false alarm -----------------------------------------------------------------------------------------
 
 

@@ -24,13 +24,13 @@ class Disk:
 
 @dataclass(eq=False)
 class Box:
-    """A machine with its settings and its data directory. `released`: its next node has no registry."""
+    """A machine with its settings and its data directory. `diskless`: its next node starts without that."""
 
     machine: object
     name: str
     down_after_s: int
     disk: Disk
-    released: bool = False
+    diskless: bool = False
     forget_on_stop: bool = False
     host: object = None  # the latest, which may have ended
 
@@ -79,7 +79,7 @@ class MemberHost(RegistryHost):
     examined_timer_type = LateTimer
 
     def __init__(self, world, box, promises, saved):
-        self.box, self.promises, self.released = box, promises, box.released
+        self.box, self.promises, self.diskless = box, promises, box.diskless
         self.goodbyes, self.ticks, self.saves = set(), 0, 0
         self.has_left = False
         box.host = self
@@ -87,14 +87,14 @@ class MemberHost(RegistryHost):
         self.table, self.machines = self.engine.registry_table, self.engine.machines
         living = [record for record in box.disk.records if record.ends_at(self.ttl_ms) > self.wall_ms()]
         self.store.add_many(living, self.wall_ms())
-        self.watches_machines = not self.released
+        self.watches_machines = not self.diskless
         self.cluster = TracedCluster(self)
         self.start_alerts()
         self.monitor = self.alerts.monitor
         self.bus.listen(self._on_events)
 
     def _new_engine(self, config):
-        if self.released:
+        if self.diskless:
             return super()._new_engine(config)
         box = self.box
         enrolment = Enrolment(box.disk.id, box.name, box.down_after_s * 1000, box.forget_on_stop)
@@ -133,7 +133,7 @@ class MemberHost(RegistryHost):
         super().link_down(endpoint, reason)
 
     def save(self):
-        if not self.released:
+        if not self.diskless:
             self.saves += 1
             self.box.disk = replace(self.box.disk, id=self.machines.own_id, entries=tuple(self.table))
 

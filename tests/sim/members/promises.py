@@ -169,11 +169,11 @@ class Promises:
         earlier = [each for each in self.notices.values() if name_of(each.record) == name_of(record)]
         if earlier and is_down((last := earlier[-1]).record):
             is_together = self._sights[host, last.host.box].chain_s < last.at_s - CALM_S
-            if last.host is host or (is_together and last.host.alive and not self._has_released()):
+            if last.host is host or (is_together and last.host.alive and not self._has_diskless()):
                 raise Violation(f"twice: {host} reports {box}, as {last.host} has done")
 
-    def _has_released(self):
-        return any(host.released for host in self.world.hosts)
+    def _has_diskless(self):
+        return any(host.diskless for host in self.world.hosts)
 
     # --- now and then -------------------------------------------------------------------------------------
 
@@ -183,7 +183,7 @@ class Promises:
         if now_s < self.fault_s + CALM_S:
             return
         for host in self.world.living():
-            if host.paused or host.released or not host.box.down_after_s or self._leaves_it_to_others(host):
+            if host.paused or host.diskless or not host.box.down_after_s or self._leaves_it_to_others(host):
                 continue
             for box in self.boxes:
                 is_due = box is not host.box and box.down_after_s and now_s > self._latest_s(host, box)
@@ -203,7 +203,7 @@ class Promises:
     def check_end(self, forgotten=()):
         """Call this when all running nodes have been linked for a while, and all waits are over."""
         living = self.world.living()
-        current = [host for host in living if not host.released]
+        current = [host for host in living if not host.diskless]
         if len({frozenset(host.table) for host in current}) > 1:
             raise Violation("the registries differ")
         if len({tuple(record.digest for record in host.notices()) for host in living}) > 1:

@@ -20,7 +20,7 @@ FAULTS = (
     "leave",
     "blackout",
     "restore",
-    "downgrade",
+    "diskless",
     "step",
 )
 # Many end just as a notice is due: after the wait, or after it and the 6 s until a silent link is closed.
@@ -41,7 +41,7 @@ RELINK_S = 45.0
 
 
 class Run:
-    """The first machine keeps its disk and its release, so that a forget on it lasts."""
+    """The first machine keeps its disk, so that a forget on it lasts."""
 
     def __init__(self, seed, watch=None):
         self.rng = rng = Random(f"members {seed}")
@@ -73,7 +73,7 @@ class Run:
         house.heal()
         if rng.random() < 0.3:
             for box in self._forgotten:
-                box.released = False  # a node without the registry cannot enrol
+                box.diskless = False  # a node without a disk cannot enrol
             self._retired, self._forgotten = [], []
         for box in house.boxes:
             house.resume(box)
@@ -135,8 +135,8 @@ class Run:
             for each in running:
                 self._after(seconds + rng.uniform(0, 30), partial(self._start, each))
         else:
-            house.stop(box, how={"restore": "power", "downgrade": "leave"}.get(fault, fault))
-            box.released = fault == "downgrade" and box is not house.boxes[0] and not _has_reported(box)
+            house.stop(box, how={"restore": "power", "diskless": "leave"}.get(fault, fault))
+            box.diskless = fault == "diskless" and box is not house.boxes[0] and not _has_reported(box)
             if fault == "restore" and box is not house.boxes[0]:
                 box.disk = rng.choice(self._backups[box])
             self._after(seconds, partial(self._start, box))
@@ -147,5 +147,5 @@ class Run:
 
 
 def _has_reported(box):
-    """A release without the registry passes on such a notice, but not the entry that asks for its answer."""
+    """The entry that asks for the answer to such a notice may be only on this disk."""
     return any(entry.value and not entry.key.startswith("member/") for entry in box.disk.entries)

@@ -211,11 +211,11 @@ def test_two_machines_of_one_name_are_told_apart():
 
 
 @pytest.mark.heavy
-def test_a_member_that_went_back_to_a_release_without_the_registry_is_still_watched():
+def test_a_member_that_runs_without_its_data_directory_is_still_watched():
     house = House()
     nas = house.boxes[0]
     house.stop(nas, how="leave")
-    nas.released = True
+    nas.diskless = True
     house.start(nas)
     house.run(GOODBYE * 10 + 10)
     ends_with(house)
@@ -225,7 +225,7 @@ def test_a_member_that_went_back_to_a_release_without_the_registry_is_still_watc
     house.run(40)
     ends_with(house, "nas is down", "nas is back")
     house.stop(nas, how="leave")
-    nas.released = False
+    nas.diskless = False
     house.start(nas)
     house.run(30)
     ends_with(house, "nas is down", "nas is back")
@@ -321,7 +321,7 @@ def test_another_member_says_that_a_machine_is_back_if_that_never_does():
     nas = house.boxes[0]
     house.stop(nas)
     house.run(20)
-    nas.released = True
+    nas.diskless = True
     house.start(nas)
     house.run(40)
     ends_with(house, "nas is down, or pi is cut off", "nas is back")
