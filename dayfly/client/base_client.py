@@ -10,6 +10,7 @@ import msgspec
 from dayfly.client.arguments import plain_text
 from dayfly.client.http.encoding import (
     decoded_text,
+    is_read_unchanged,
     is_small_utf8,
     record_path,
     require_text,
@@ -20,7 +21,6 @@ from dayfly.client.request import NodeAddress, NodeResponse
 from dayfly.client.selection import require_one_prefix
 from dayfly.client.transport import Repeat, Request, Transport
 from node.http_client.media_types import JSON, NDJSON, OCTETS
-from node.inputs.text import sniff
 from node.schema.results import Receipt as Receipt
 
 
@@ -62,8 +62,9 @@ class BaseClient:
             raw = raw.read()
         require_text(raw)
         body = raw.encode() if isinstance(raw, str) else bytes(raw)
-        # The node decodes a bare body, which would change a `str` that looks like UTF-16 or has a BOM.
-        may_be_bare = fields == dict.fromkeys(fields) and not (isinstance(raw, str) and sniff(body)[0])
+        # The node decodes a bare body, which would drop a BOM, and refuse a `str` that looks like UTF-16.
+        is_safe = not isinstance(raw, str) or is_read_unchanged(body)
+        may_be_bare = fields == dict.fromkeys(fields) and is_safe
         # The node's fast path takes a small POST whose query at most waits, but no PUT.
         only_waits = without_none(query).keys() <= {"wait", "timeout"}
         is_json_cheaper = bool(id) and only_waits and is_small_utf8(body)

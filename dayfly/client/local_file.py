@@ -18,7 +18,7 @@ from dayfly.client.request import BadOption
 from dayfly.client.transfer import BLOCK_BYTES, FileProgress, FileTransfer
 from node.inputs.media_types import HEAD_BYTES, type_by_content, type_by_name
 from node.inputs.names import base_name
-from node.inputs.text import decode
+from node.inputs.text import without_surrogates
 from node.system import HAS_MODES
 from validator.manifest import MEDIA_TYPE, MODE_BITS, MTIME_MS_MAX, FileHasher, Manifest, parse_manifest
 
@@ -46,14 +46,8 @@ def checked_type(name: str, type: str | None) -> str:
 
 
 def sent_name(path: str) -> str:
-    """Return the name under which a file is sent. Bytes of an unknown encoding become `?`."""
-    name = base_name(path)
-    try:
-        name.encode()
-    except UnicodeEncodeError:  # the name on the disk is not UTF-8
-        with suppress(ValueError):
-            return decode(os.fsencode(name))
-    return name.encode(errors="replace").decode()
+    """Return the name under which a file is sent. Bytes that are not UTF-8 become U+FFFD."""
+    return without_surrogates(base_name(path))
 
 
 @dataclass(frozen=True)

@@ -41,7 +41,7 @@ def without_added(params: NtfyParams, json: bytes) -> Iterator[tuple[list[str], 
         headers = {n: v for n, v in params.headers.items() if not (n in left_out and n.startswith("dayfly-"))}
         pairs = [(name, value) for name, value in query.pairs if name not in left_out or name.islower()]
         kept = {key: value for key, value in fields.items() if key not in left_out}
-        rest = NtfyParams(headers, Query(b"", lambda _: merged(pairs)))
+        rest = NtfyParams(headers, Query(b"", lambda _: merged(pairs), params.notes), notes=params.notes)
         return sorted(left_out), rest, msgspec.json.encode(kept) if fields else json
 
     yield from (without([name]) for name in sorted(names)[:SINGLES_MAX])

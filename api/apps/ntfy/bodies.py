@@ -5,10 +5,11 @@ from typing import Final
 import msgspec
 
 from api.apps.files.bodies import Form, in_pieces
-from api.apps.ntfy.posting import FIELD_BY_NAME, JsonMessage, body_text, merged
+from api.apps.ntfy.posting import FIELD_BY_NAME, JsonMessage, merged
 from api.errors import Problem
 from api.http.params import parse_json
 from node.inputs.json_text import DELAY_NAMES, place_fields
+from node.inputs.text import charset_of, decode
 
 FORM_FIELDS_MAX: Final = 64
 
@@ -31,13 +32,12 @@ _STRICT = msgspec.json.Decoder(_Strict)
 _OBJECT = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
 
-def read_json(body: bytes, content_type: str = "") -> tuple[str, dict[str, str]]:
-    """Return the topic and the other fields of a JSON message. Raises Problem."""
+def read_json(body: bytes) -> tuple[str, dict[str, str]]:
+    """Return the topic and the other fields of a JSON message in UTF-8. Raises Problem."""
     try:
-        message = parse_json(body, _STRICT, "", content_type, _rewrite)
+        message = parse_json(body, _STRICT, rewrite=_rewrite)
     except Problem as problem:
-        # The opening brace may follow a byte-order mark and blanks, in UTF-32 too.
-        advice = "" if body.lstrip(b"\0\xef\xbb\xbf\xfe\xff \t\r\n").startswith(b"{") else _NO_TOPIC
+        advice = "" if body.lstrip().startswith(b"{") else _NO_TOPIC
         raise Problem(problem.code, advice + problem.detail, ntfy=40024) from None
     if not message.topic:
         raise Problem("bad-request", 'the JSON names no topic; add "topic", or post to /TOPIC', ntfy=40009)
@@ -61,7 +61,7 @@ def _rewrite(data: bytes) -> bytes:
     return msgspec.json.encode(fields)
 
 
-async def read_form(body: bytes, content_type: str) -> dict[str, str]:
+async def read_form(body: bytes, content_type: str, notes: list[str]) -> dict[str, str]:
     """Return the fields of a form, as `curl -F message=hi` sends it. Raises Problem."""
     form = Form(in_pieces(body), content_type, FORM_FIELDS_MAX)
     pairs: list[tuple[str, str]] = []
@@ -78,5 +78,5 @@ async def read_form(body: bytes, content_type: str) -> dict[str, str]:
         data = bytearray()
         while piece := await form.read():
             data += piece
-        pairs.append((field, body_text(bytes(data), part.type, f"the field {field}")))
+        pairs.append((field, decode(bytes(data), charset_of(part.type), notes=notes)))
     return merged(pairs)

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, TypeVar
 import msgspec
 
 from api.apps.ntfy.alerts import NAMED
-from api.apps.ntfy.posting import FIELD_BY_NAME, NtfyParams, is_true
+from api.apps.ntfy.posting import FIELD_BY_NAME, NtfyParams, is_true, json_of
 from api.errors import Problem
 from api.http.params import parse_json
 
@@ -70,22 +70,23 @@ def apply_template(params: NtfyParams, body: bytes, content_type: str) -> NtfyPa
         raise _invalid(40047, f"there is no template {name[:80]!r}; {_WORKS}")
     if not body:  # JSON at `/`, or a form: its message is the data
         body, fields["message"] = fields["message"].encode(), params.with_fields({}).message()
+    body = json_of(body, content_type, params.notes)
     if name in NAMED:
-        fields["title"], fields["message"] = NAMED[name](_parse(body, _VALID, content_type))
+        fields["title"], fields["message"] = NAMED[name](_parse(body, _VALID))
     else:
         if len(body) > DATA_BYTES_MAX:
             detail = f"the JSON has {len(body)} bytes; field paths read at most {DATA_BYTES_MAX}"
             raise Problem("too-large", detail, ntfy=41303)
-        data = _parse(body, _DATA, content_type)
+        data = _parse(body, _DATA)
         for field in ("message", "title", "priority"):
             bytes_max = MESSAGE_BYTES_MAX if field == "message" else TITLE_BYTES_MAX
             fields[field] = _render(field, fields[field], data, bytes_max)
-    return NtfyParams({}, {}).with_fields(fields)
+    return NtfyParams({}, {}, fields, params.notes)
 
 
-def _parse(body: bytes, decoder: msgspec.json.Decoder[_Value], content_type: str) -> _Value:
+def _parse(body: bytes, decoder: msgspec.json.Decoder[_Value]) -> _Value:
     try:
-        return parse_json(body, decoder, "", content_type)
+        return parse_json(body, decoder)
     except Problem as problem:
         raise _invalid(40042, f"a template needs JSON, but {problem.detail}") from None
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Literal
 from urllib.parse import quote, urlencode
 
-from node.inputs.text import NotText, decode, sniff
+from node.inputs.text import NotText, decode
 
 # The JSON of a text up to this size usually fits the node's fast path.
 _SMALL_BYTES_MAX = 56 * 1024
@@ -21,13 +21,15 @@ def require_text(raw: object) -> None:
 
 def is_small_utf8(body: object) -> bool:
     """Return whether `body` is a small text that means the same as a bare body and as a string in JSON."""
-    if not isinstance(body, bytes) or not 0 < len(body) <= _SMALL_BYTES_MAX or sniff(body)[0]:
-        return False
+    return isinstance(body, bytes) and 0 < len(body) <= _SMALL_BYTES_MAX and is_read_unchanged(body)
+
+
+def is_read_unchanged(body: bytes) -> bool:
+    """Return whether a node stores a bare body with these very bytes."""
     try:
-        body.decode()
-    except UnicodeDecodeError:
+        return decode(body).encode() == body
+    except NotText:
         return False
-    return True
 
 
 def decoded_text(raw: bytes, *, exact: bool) -> str:
