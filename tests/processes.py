@@ -310,6 +310,21 @@ class NodeProcess:
             self.process.wait()
 
 
+def as_written(arguments: list[str]) -> list[str]:
+    """Return the flags with which a key guards only the links, and tokens guard only the client port.
+
+    So a test names just the protection that it is about. To test the defaults, use `NodeProcess` itself.
+    """
+    if not {"--config", "--open", "--no-open"}.isdisjoint(arguments):
+        return []
+    if "--key-file" in arguments:
+        return [] if "--private" in arguments else ["--no-private"]
+    guards = {"--private", "--read-token"}
+    if not {"--lan", "--peer"}.isdisjoint(arguments):
+        guards |= {"--write-token", "--auth-password"}
+    return [] if guards.isdisjoint(arguments) else ["--open"]
+
+
 class Cluster:
     """A few nodes that find each other by multicast on this machine. Each cluster has its own name.
 
@@ -330,6 +345,7 @@ class Cluster:
         port = free_port()
         arguments = ["--http", f"127.0.0.1:{port}", "--cluster", self.name, "--log-format", "json"]
         arguments += ["--multicast", self.group if multicast else "off", *self.options, *options]
+        arguments += as_written(arguments)
         node = NodeProcess(arguments, port, code=self.code, constants=dict(self.constants))
         if https_files is not None:
             node.ca, key = https_files

@@ -53,7 +53,8 @@ def start_warnings(config: Config) -> list[str]:
     """Return what other machines can do without credentials, each with the fix."""
     found = []
     endpoints = exposed_endpoints(config)
-    if not (config.key_file or config.key or config.open or is_local_only(config.peer)):
+    has_key = config.key_file or config.key
+    if not (has_key or config.open or is_local_only(config.peer)):
         found.append(
             "there is no cluster key: anybody who can reach the peer port can read and post;"
             " use `dayfly init` or `dayfly keygen`, or allow this with --open"
@@ -61,7 +62,7 @@ def start_warnings(config: Config) -> list[str]:
     if endpoints and config.access.is_open:
         found.append(
             f"anybody who can reach the {' or the '.join(endpoints)} can {config.access.open_rights};"
-            " set --private, or use `dayfly init`"
+            + (" set --private" if has_key or config.open else " use `dayfly init`, or set --key-file")
         )
     elif config.http_cert is None and set(endpoints) - {"proxy"}:
         found.append("clients send passwords and tokens unencrypted; set --http-cert to use HTTPS")

@@ -35,7 +35,7 @@ def handshake(path: str, *headers: str) -> bytes:
 
 def make_node(store: Store | None = None, **settings: str) -> Node:
     """Make a node that looks for no peers."""
-    given = {"multicast": ["off"]} | {name: [value] for name, value in settings.items()}
+    given = {"multicast": ["off"], "private": ["false"]} | {name: [value] for name, value in settings.items()}
     with tempfile.NamedTemporaryFile(suffix=".toml") as none:
         return Node(load(gather(given, {}, Path(none.name))), store=store)
 

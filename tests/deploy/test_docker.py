@@ -154,9 +154,7 @@ def test_a_container_joins_a_plain_node_and_stays_closed_in_the_last_release(bui
         desk.type("dayfly init; systemd-run --setenv=HOME=/root dayfly up")
         desk.type("until dayfly health --ready; do sleep 1; done; dayfly post hello")
         line = desk.type("dayfly invite").strip()
-        for command in (line, "dayfly init"):
-            refusal = pi.type(f"docker run --rm --network host -v dayfly:/data {command} 2>&1", code=1)
-            assert "--env XDG_CONFIG_HOME=/data" in refusal
+        assert "DAYFLY_OPEN=true" in pi.type("docker run --rm --network host dayfly 2>&1", code=2)
         without_compose = example("docker run --detach")
         pi.type(without_compose.replace("dayfly init", line))
         assert "hello" in pi.type(f"{DAYFLY} list")
@@ -168,6 +166,9 @@ def test_a_container_joins_a_plain_node_and_stays_closed_in_the_last_release(bui
             reach = json.loads(pi.type(f"{DAYFLY} post --wait all again"))["reach"]
             assert (reach["ok"], reach["of"]) == (2, 2)
 
+        check_closed()
+        pi.type("docker rm -f dayfly; docker run -d --name dayfly --network host -v dayfly:/data dayfly")
+        pi.type(f"until {DAYFLY} health --ready; do sleep 1; done")
         check_closed()
         pi.type("docker stop dayfly && docker rm dayfly; docker tag dayfly:old dayfly")
         pi.type(without_compose.split("\n", 1)[1])
@@ -239,7 +240,7 @@ def test_published_ports_work_with_a_key_as_a_secret(built, tmp_path):
         token = nas.type(f"{DAYFLY} token add backup --read '*' --post backups/").strip()
         assert "hello" in nas.type(f"{neighbour} --token {token}")
         line = nas.type(f"{DAYFLY} invite --address 10.0.0.1")
-        assert "has joined" in pi.type(f"docker run --rm --network host -e XDG_CONFIG_HOME=/data {line}")
+        assert "has joined" in pi.type(f"docker run --rm --network host {line}")
 
         behind_proxy = OVERRIDE.replace('"8080:8080"', '"127.0.0.1:8080:8080"').replace(
             "http://10.0.0.1:8080", "https://dayfly.example\n      DAYFLY_TRUSTED_PROXY: 172.30.0.1"
@@ -254,7 +255,8 @@ def test_published_ports_work_with_a_key_as_a_secret(built, tmp_path):
 
 def test_a_mounted_localtime_does_not_shift_a_schedule_in_utc(built, tmp_path):
     with docker_hosts(built, tmp_path, "nas") as (nas,):
-        nas.type("docker run -d --name dayfly -v /usr/share/zoneinfo/Asia/Tokyo:/etc/localtime:ro dayfly")
+        zone = "/usr/share/zoneinfo/Asia/Tokyo:/etc/localtime:ro"
+        nas.type(f"docker run -d --name dayfly -e DAYFLY_OPEN=true -v {zone} dayfly")
         nas.type(f"until {DAYFLY} health --ready; do sleep 1; done")
         check = json.loads(nas.type(f"{DAYFLY} expect a/b --cron '27 11 * * *' --grace 1m --tz UTC"))
         assert f"{datetime.fromtimestamp(check['due_at'] / 1000, UTC):%H:%M}" == "11:28"

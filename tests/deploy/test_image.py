@@ -100,6 +100,7 @@ class Container:
             "DAYFLY_JOIN": join,
             "DAYFLY_MULTICAST": "off",
             "DAYFLY_KEY_FILE": "/run/key",
+            "DAYFLY_PRIVATE": "false",
             **more,
         }
         podman(
@@ -194,7 +195,6 @@ def test_the_page_on_kubernetes_works_from_the_top(image: str, tmp_path: Path) -
         build = page.take("docker build")
         worker.type(re.sub(r"build -t (\S+) -f scripts/deploy/Dockerfile \.\n", r"tag dayfly \1\n", build))
         page.run("keygen")
-        worker.type(f"sed -i '/DAYFLY_PRIVATE/s/# //' {manifest}")
         assert json.loads(page.run("rollout status").splitlines()[-1])["reach"]["ok"] == 3
 
         (token,) = re.findall(r"^tk_\S+", page.run("token add"), re.MULTILINE)
@@ -221,3 +221,10 @@ def test_the_page_on_kubernetes_works_from_the_top(image: str, tmp_path: Path) -
         images = worker.type("kubectl get pods -o 'jsonpath={.items[*].spec.containers[0].image}'")
         assert images.split() == ["registry.example/dayfly:new"] * 3
         assert "hello" in worker.type("kubectl exec dayfly-2 -- dayfly list")
+
+        worker.type(f"kubectl delete --cascade=foreground -f {manifest}")
+        worker.type(f"kubectl apply -f {manifest.replace('statefulset', 'daemonset')}")
+        worker.type("kubectl rollout status daemonset/dayfly")
+        token = worker.type("kubectl exec daemonset/dayfly -- dayfly token add new --post backups/").strip()
+        worker.type(f'until [ "$({post})" = 401 ]; do sleep 1; done')
+        assert worker.type(f"{post} -H 'Authorization: Bearer {token}'") == "200"

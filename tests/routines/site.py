@@ -77,7 +77,7 @@ class Machine:
         """Start the node, and wait until it is ready. A setting of None is left out."""
         self.settings |= changed
         own = {"name": self.name, "data_dir": self.data_dir, "http": f"127.0.0.1:{self.port}"}
-        given = own | {"peer": self.peer, "multicast": "off", "encoders": 0} | self.settings
+        given = own | {"peer": self.peer, "multicast": "off", "encoders": 0, "private": False} | self.settings
         flags = {key: [str(value)] for key, value in given.items() if value is not None}
         config = load(gather(flags, {}, self._site.folder / "dayfly.toml"))
         self.stopping, self._stopped = trio.Event(), trio.Event()

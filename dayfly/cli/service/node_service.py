@@ -20,6 +20,7 @@ from node.process.terminal import tell_lines
 from node.settings.config import Config, load
 from node.settings.folders import config_folder, data_folder
 from node.settings.key_files import KeyFileError
+from node.settings.needs_key import check_key
 from node.settings.sources import FILE_NAME, ConfigError, SettingText, gather, usual_file
 from node.settings.table import SETTINGS
 
@@ -54,7 +55,9 @@ def checked_config(file: Path | None) -> Config:
             f"a service does not see the variables of this shell; move {', '.join(names)} "
             f"into {file or config_folder() / FILE_NAME}, and unset {'them' if names[1:] else 'it'}"
         )
-    config = load(service_settings({}, file))
+    gathered = service_settings({}, file)
+    config = load(gathered)
+    check_key(config, gathered)
     try:
         config.read_cluster_keys()
     except KeyFileError as error:
