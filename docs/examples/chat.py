@@ -32,7 +32,7 @@ def main(key_file: str, name: str) -> None:
     """Run a node, and post each line of the input."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # It now acts like Ctrl-C.
     token = secrets.token_urlsafe()
-    # The key keeps other nodes out. These settings keep other clients out, which `lan` alone would let in.
+    # The key keeps other machines out. These settings keep out the other users of this one.
     closed = {"private": True, "write_token": token, "http": "127.0.0.1:0"}
     node = run_node(lan=True, cluster="chat", key_file=key_file, name=name, forget_on_stop=True, **closed)
     with suppress(KeyboardInterrupt), node, Client(node.url, token=token) as client:
