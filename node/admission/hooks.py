@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from eventbus import RecordStored
 from eventbus.guard import Guard
-from validator import Record
+from validator import Record, Verdict
 
 
 class AdmissionHooks:
@@ -29,6 +29,10 @@ class AdmissionHooks:
     def prepare_version(self, loser: Record, version: Record) -> bool:
         """Called before a file that has lost its id is stored as a version. Return False to postpone that."""
         return True
+
+    def protects(self, id: str, wall_ms: int) -> Verdict | None:
+        """Return why this id, which has no record yet, cannot be retracted. A peer's tombstone is taken."""
+        return None
 
     def on_posted(self, posts: Sequence[RecordStored], wall_ms: int) -> None:
         """Called with new posts. On the bus, they look like the records that a node makes itself."""
@@ -103,6 +107,16 @@ class GuardedHooks:
                 self._guard.note_failure(part, error)
                 return False
         return True
+
+    def protects(self, id: str, wall_ms: int) -> Verdict | None:
+        """Return the first refusal. A hook that fails refuses nothing, so a secret stays retractable."""
+        for hooks, part in self._hooks:
+            try:
+                if (verdict := hooks.protects(id, wall_ms)) is not None:
+                    return verdict
+            except Exception as error:
+                self._guard.note_failure(part, error)
+        return None
 
     def on_posted(self, posts: Sequence[RecordStored], wall_ms: int) -> None:
         """Tell all applications. The posts are already stored, so they count even if a hook fails."""

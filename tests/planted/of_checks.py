@@ -2,13 +2,17 @@
 
 from msgspec.structs import replace
 
+from eventbus import RecordStored
 from node.apps.alerts.checks.alarms import Alarms
 from node.apps.alerts.checks.alert_schedule import AlertSchedule
 from node.apps.alerts.checks.checks import Checks
+from node.apps.alerts.plans import order
 from node.apps.alerts.scheduling.planner import Planner
+from node.apps.alerts.scheduling.tracker import PlanTracker
 from tests.planted.bug import Bug
 from tests.planted.of_plans import instead, not_saved, story
 from tests.sim.lasting import test_stories as stories
+from validator.series import has_series, is_planned, name_of
 
 
 def one_entry(patch):
@@ -36,12 +40,26 @@ def moved_by_own_clock(patch):
     patch.setattr(Alarms, "fire_due", lambda self, _, wall_ms, count: fire(self, wall_ms, wall_ms, count))
 
 
+def values_replace_reports(patch):
+    on_events = PlanTracker.on_events
+
+    def note_and_replace(self, events):
+        on_events(self, events)
+        for record in (event.record for event in events if type(event) is RecordStored):
+            if has_series(record) and not is_planned(record):
+                self.adopt(order.replaced(name_of(record), None, record.time_stamp), record.time_stamp)
+
+    patch.setattr(PlanTracker, "on_events", note_and_replace)
+
+
+VALUE = story(stories.test_a_value_neither_ends_a_check_nor_withdraws_its_alarm, "undefined")
 UNDONE = stories.test_a_report_from_beyond_a_cut_undoes_nothing
 OUTAGE = story(stories.test_an_overdue_check_rings_once_after_any_outage, 51, "power")
 
 BUGS = (
     Bug("one-entry-with-pause", "A report ends a pause.", one_entry, story(UNDONE, "pause"), "undone"),
     Bug("one-entry-with-check", "A report revives a check.", one_entry, story(UNDONE, "retract"), "revived"),
+    Bug("value-replaces-report", "A value ends a check.", values_replace_reports, VALUE, "silent"),
     Bug(
         "check-tombstones-not-kept",
         "An old disk revives a check.",

@@ -12,7 +12,7 @@ from tests.sim.world import Violation
 from validator import Record
 from validator.series import is_planned, name_of, rank_of, tags_in
 
-KINDS = {"reminder": "reminder", "recovered": "back", "check-ended": "ended", "command-failed": "failed"}
+KINDS = {"reminder": "reminder", "recovered": "back", "command-failed": "failed"}
 
 
 class Report(NamedTuple):

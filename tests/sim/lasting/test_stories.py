@@ -141,18 +141,19 @@ def test_an_alarm_uses_the_reserve_of_a_full_store_or_waits_for_room(records_max
     assert cluster.said() == ["alarm"]
 
 
-@pytest.mark.parametrize("full_s", [30, 700])
-def test_the_notice_that_a_check_has_ended_waits_for_room(full_s, monkeypatch):
-    cluster, host = small_node(100)
-    cluster.define(host, NAME, every(10))
-    value = cluster.set(host, NAME)
-    assert "no longer watched" in host.checks.warnings[value.digest]
-    with monkeypatch.context() as patch:
-        patch.setattr(host.admission, "store_own", lambda *_: host.admission._full("store-full", "no room"))
-        cluster.run(full_s)
-    assert cluster.said() == []
-    cluster.run(6)
-    assert (cluster.standing(), host.status(NAME)) == (["ended"], None)
+@pytest.mark.parametrize("kind", ["defined", "undefined"])
+def test_a_value_neither_ends_a_check_nor_withdraws_its_alarm(kind):
+    cluster = CheckCluster((0, 0))
+    a, b = cluster.first
+    plan = cluster.define(a, NAME, every(10)) if kind == "defined" else cluster.expect(a, NAME, 10)
+    for host, attributes in ((a, {}), (b, {"ends": "delete"}), (b, {})):
+        cluster.run(1)
+        cluster.set(host, NAME, **attributes)
+    cluster.run(1)
+    cluster.blackout(1)
+    cluster.run(15)
+    assert cluster.promises.alarms(NAME, plan.planned), "silent"
+    assert (cluster.standing(), states(cluster)) == (["alarm"], {"late"})
 
 
 @pytest.mark.parametrize("is_late", [False, True])

@@ -35,7 +35,7 @@ def expect(cluster, host, name, text="missing", within_s=300):
     if isinstance(done, Submission):
         return done.verdict.reason
     cluster.promises.reports[name].append(Report(done.plan.planned, due_ms, done.plan.planned))
-    return host.checks.warnings.get(done.records[-1].digest, "")
+    return done.warning
 
 
 # --- damage ---------------------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ not reported yet has only its definition, and is due as after a report at that e
 Invariants:
 
 1. For a defined name, these entries alone decide when an alert fires. No other post can disarm it.
-2. A check ends only by tombstones. Unless a client has asked for just that, a notice says so.
+2. A check ends only by tombstones. Only `Planner.end_check` writes them, when a client retracts the name.
 3. Under a tombstone, no plan fires that was made under a definition.
 4. An alert follows from the entries and its time stamp. Nodes that fire together make one record, and a node
    that has only the entry of the last alert makes that record again.

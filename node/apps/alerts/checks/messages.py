@@ -10,12 +10,10 @@ from node.inputs.duration import rough_duration_text
 from node.inputs.run import failure_heading
 from validator.label import join_label
 from validator.series import (
-    ENDED_TAG,
     FAILED_TAG,
     MISSING_TAG,
     RECOVERED_TAG,
     REMINDER_TAG,
-    id_under,
     tags_in,
     value_id,
 )
@@ -82,7 +80,7 @@ def later_alarm(
 def held_failure(name: str, check: StoredCheck, report: Report, text: str, time_stamp: int) -> Draft:
     """Return the failure that a pause has held back.
 
-    It must not outrank its report, because a later post ends a check. So it comes just before the report, as
+    It must not outrank its report, because it would hide the alarm. So it comes just before the report, as
     every failure does. If it needs a later time stamp, it takes the report's rank, as an alarm does.
     """
     id, series = value_id(name, id_suffix(report.planned, time_stamp, name, text))
@@ -106,14 +104,6 @@ def failure_reminder(name: str, check: StoredCheck, report: Report, streak: Stre
 def recovery(name: str, check: StoredCheck, time_stamp: int) -> Draft:
     id, series = value_id(name, id_suffix(time_stamp, name, check.back))
     return Draft(id, check.back, join_label({"series": series, "tags": RECOVERED_TAG}), time_stamp)
-
-
-def ended(name: str, text: str, wall_ms: int) -> Draft:
-    """Return the notice that a check has ended.
-
-    It is no member of the series, because it would hide the value or replace the scheduled message.
-    """
-    return Draft(id_under(name, id_suffix(wall_ms, name)), text, join_label({"tags": ENDED_TAG}), wall_ms)
 
 
 def _label(check: StoredCheck, report: Report, series: str, *tags: str) -> str:

@@ -1,4 +1,4 @@
-"""The notices that follow from a record: a recovery after a value, and the end of a check.
+"""The notices that follow from a record: the recoveries after values.
 
 They arise in a listener of the bus, which must not store anything. So they wait here for the next tick.
 """
@@ -7,13 +7,11 @@ from collections import deque
 
 from node.admission import Admission, PostResult
 from node.apps.alerts.plans.plan import RETRY_MS, Draft
-from validator.series import ENDED_TAG
 
 
 class NoticeQueue:
-    def __init__(self, admission: Admission, ttl_ms: int) -> None:
+    def __init__(self, admission: Admission) -> None:
         self._admission = admission
-        self._ttl_ms = ttl_ms
         self._drafts = deque[Draft]()
         self._store_full_at_ms = 0  # when the store last had no room; `RETRY_MS` later comes the next try
 
@@ -31,11 +29,7 @@ class NoticeQueue:
     def store_all(self, wall_ms: int) -> None:
         """Store the notices in order. Those for which the store has no room stay queued."""
         while self.is_ready(wall_ms):
-            draft = self._drafts[0]
-            # The end of a check must be told however late. A recovery keeps its rank, and may expire.
-            if ENDED_TAG in draft.label and wall_ms - draft.time_stamp > self._ttl_ms // 2:
-                draft = draft._replace(time_stamp=wall_ms)
-            if self._admission.store_own(*draft, wall_ms).result is PostResult.FULL:
+            if self._admission.store_own(*self._drafts[0], wall_ms).result is PostResult.FULL:
                 self._store_full_at_ms = wall_ms
                 return
             self._drafts.popleft()

@@ -15,7 +15,7 @@ States of a name's plan. All but the first are *empty*: they have no text, and o
     from           event                                                  to
     any            a client schedules a message or reports (`Planner`)    waiting, with a higher rank
     any            a client cancels                                       replaced
-    waiting, sent  a value or a delete arrives that ranks no lower        replaced
+    waiting, sent  a value or a delete ranks no lower; not for a report   replaced
     waiting        this node fires it, or a peer sends its message        sent
     waiting        a tombstone arrives for the id of its message          retracted
     any            a peer sends a plan that outranks it                   the state of that plan
@@ -30,8 +30,8 @@ Invariants:
 4. The records of a plan that can still fire are never erased (`records`).
 5. Doubt delays a message but does not drop it (`firing`). Only proof retracts one as a false alarm.
 
-A node that is cut off misses the reports, and fires. A value that ranks between the plan and its due time
-proves that alarm false. But reports leave no value, and their plans soon expire, so each plan sums them up:
+A node that is cut off misses the reports, and fires. A value between a scheduled message and its due time
+proves that message false. But reports leave no value, and their plans soon expire, so each plan sums them up:
 from `since` to `planned`, no two posts were more than `gap` apart. In this example each report is due again
 after 60 s, and all times are in seconds:
 

@@ -12,7 +12,7 @@ from node.apps.alerts.scheduling.next_tick import NextTick
 from node.apps.reading import if_readable
 from node.apps.values.values import Values
 from validator import Record
-from validator.series import ending_of, is_notice, is_planned, name_of, rank_of
+from validator.series import is_notice, is_planned, name_of, rank_of
 from validator.stored_time import is_from_the_future
 
 
@@ -64,12 +64,15 @@ class FalseAlarms:
             # Only a report disproves the alarm of a check. One after the newest is from a wrong clock.
             reports = [plan for plan in plans if plan.expects and plan.planned <= report.planned]
             return [*reports, report], None
-        if report is not None:
-            return [*plans, report], post
-        if post is not None and ending_of(post) and self._checks.was_ended(name) and is_notice(message):
-            # If that delete has ended the check, it has also left an empty plan. Otherwise it proves nothing.
-            return plans, None
-        return plans, post
+        # No value disproves the alarm of a check, even if the definition has ended or not arrived. An alarm
+        # that was planned without a definition has no tag.
+        if is_notice(message) or self._is_last_report(name, rank_of(message)[0]):
+            post = None
+        return plans if report is None else [*plans, report], post
+
+    def _is_last_report(self, name: str, planned: int) -> bool:
+        plan = self._index.get(name)
+        return plan is not None and plan.expects and plan.planned == planned
 
     def queue_if_false(self, record: Record, wall_ms: int) -> bool:
         """Queue a stored record for retraction if it is a false alarm. Return whether it is."""

@@ -10,8 +10,7 @@ class Scheduled(NamedTuple):
     """A stored plan. Acknowledge it to the client only when all `records` are safe.
 
     The last record holds the plan, or its message if that is sent already. Before it comes the text `back` or
-    `failure`, if one was posted. For a repeated failure, that text is the only record. A warning for the
-    client is in `Checks.warnings`, under the digest of the last record.
+    `failure`, if one was posted. For a repeated failure, that text is the only record.
 
     `failure_refused` says why the store has not taken the failure. The check has noted it all the same, but
     the client must learn that nobody was told.
@@ -20,6 +19,7 @@ class Scheduled(NamedTuple):
     plan: StoredPlan
     records: tuple[Record, ...]
     failure_refused: Verdict | None = None
+    warning: str = ""
 
 
 class Defined(NamedTuple):
