@@ -140,6 +140,19 @@ def _log_file() -> Path:
         return Path(file.name)
 
 
+def _loosening(arguments: list[str]) -> list[str]:
+    """Return the flags with which a key guards only the links, and tokens guard only the client port."""
+    flags = {argument.partition("=")[0] for argument in map(str, arguments)}
+    if flags & {"--config", "--open"}:
+        return []
+    if "--key-file" in flags:
+        return [] if "--private" in flags else ["--no-private"]
+    guards = {"--private", "--read-token"}
+    if flags & {"--lan", "--peer"}:
+        guards |= {"--write-token", "--auth-password"}
+    return ["--open"] if flags & guards else []
+
+
 @dataclass
 class NodeProcess:
     """A node that runs as its own process.
@@ -154,6 +167,9 @@ class NodeProcess:
     other nodes wait as long as in production, because tests rely on a ready node having met its peers.
 
     `constants` and `prepare` are for a copy, as in `Forked`. With `ca`, requests use HTTPS.
+
+    A test names only the protection that it is about: `--key-file` comes with `--no-private`, and tokens
+    without a key come with `--open`. With `exact`, the node gets nothing but `arguments`.
     """
 
     arguments: list[str]
@@ -167,6 +183,7 @@ class NodeProcess:
     constants: dict[str, object] = field(default_factory=dict)
     prepare: Callable[[], None] | None = None
     ca: Path | None = None
+    exact: bool = False
 
     @property
     def url(self) -> str:
@@ -188,13 +205,15 @@ class NodeProcess:
         """Start the process, but do not wait until it is ready."""
         environment = {k: v for k, v in os.environ.items() if not k.startswith("DAYFLY_")}
         environment["PYTHONPATH"] = str(self.code.absolute())
+        more = [] if self.exact or self.code != ROOT else _loosening(self.arguments)
+        arguments = [*self.arguments, *more]
         if self.starts_as_copy:
             constants = dict(self.constants)
             if self.alone():
                 constants["cluster.engine.readiness.ALONE_GRACE_S"] = ALONE_GRACE_S
             with self.log.open("ab") as log:
                 self.process = Forked(
-                    ["up", *self.arguments],
+                    ["up", *arguments],
                     env=environment,
                     stdout=log,
                     stderr=log,
@@ -205,7 +224,7 @@ class NodeProcess:
         package = next(name for name in ("dayfly", "node") if (self.code / name / "__main__.py").exists())
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                [*self.prefix, sys.executable, "-m", package, "up", *self.arguments],
+                [*self.prefix, sys.executable, "-m", package, "up", *arguments],
                 cwd="/",  # The checkout may have a `dayfly.toml` of the user.
                 env=environment,
                 stdin=subprocess.DEVNULL,
@@ -310,21 +329,6 @@ class NodeProcess:
             self.process.wait()
 
 
-def as_written(arguments: list[str]) -> list[str]:
-    """Return the flags with which a key guards only the links, and tokens guard only the client port.
-
-    So a test names just the protection that it is about. To test the defaults, use `NodeProcess` itself.
-    """
-    if not {"--config", "--open", "--no-open"}.isdisjoint(arguments):
-        return []
-    if "--key-file" in arguments:
-        return [] if "--private" in arguments else ["--no-private"]
-    guards = {"--private", "--read-token"}
-    if not {"--lan", "--peer"}.isdisjoint(arguments):
-        guards |= {"--write-token", "--auth-password"}
-    return [] if guards.isdisjoint(arguments) else ["--open"]
-
-
 class Cluster:
     """A few nodes that find each other by multicast on this machine. Each cluster has its own name.
 
@@ -345,7 +349,6 @@ class Cluster:
         port = free_port()
         arguments = ["--http", f"127.0.0.1:{port}", "--cluster", self.name, "--log-format", "json"]
         arguments += ["--multicast", self.group if multicast else "off", *self.options, *options]
-        arguments += as_written(arguments)
         node = NodeProcess(arguments, port, code=self.code, constants=dict(self.constants))
         if https_files is not None:
             node.ca, key = https_files

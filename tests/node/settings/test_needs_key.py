@@ -29,7 +29,7 @@ def started(environment=None, file=Path(os.devnull), **flags):
 
 def test_a_node_with_a_key_serves_only_its_own_user(key):
     port = free_port()
-    node = NodeProcess(["--http", str(port), "--no-multicast", "--key-file", key], port, alone=lambda: True)
+    node = NodeProcess(["--http", str(port), "--no-multicast", "--key-file", key], port, exact=True)
     try:
         node.start().wait_ready()
         assert node.ask("GET", "/listAllRecentData").status == 401
