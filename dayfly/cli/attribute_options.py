@@ -21,8 +21,13 @@ def _priority(_ctx: click.Context, _param: click.Parameter, value: str | None) -
     return value and value.strip()
 
 
+def _text(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    """No report is lost for bytes that are not UTF-8. The client replaces them."""
+    return value if ctx.command.name == "expect" else text_to_send(ctx, param, value)
+
+
 def _texts_to_send(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    text_to_send(ctx, param, "".join(values))
+    _text(ctx, param, "".join(values))
     return values
 
 
@@ -35,7 +40,7 @@ def _pairs(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) 
 def attribute_options(command: Command) -> Command:
     """Add `--title`, `--priority`, `--tag` and `--attribute`; the command receives them as `attributes`."""
 
-    @click.option("--title", callback=text_to_send, metavar="TEXT", help="Title of the record.")
+    @click.option("--title", callback=_text, metavar="TEXT", help="Title of the record.")
     @click.option(
         "--priority",
         callback=_priority,
