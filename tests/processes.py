@@ -201,19 +201,22 @@ class NodeProcess:
         """Whether the fork server starts the node."""
         return self.forked and not self.prefix and self.code == ROOT
 
+    @property
+    def all_arguments(self) -> list[str]:
+        """What follows `dayfly up`."""
+        return [*self.arguments, *([] if self.exact or self.code != ROOT else _loosening(self.arguments))]
+
     def start(self) -> Self:
         """Start the process, but do not wait until it is ready."""
         environment = {k: v for k, v in os.environ.items() if not k.startswith("DAYFLY_")}
         environment["PYTHONPATH"] = str(self.code.absolute())
-        more = [] if self.exact or self.code != ROOT else _loosening(self.arguments)
-        arguments = [*self.arguments, *more]
         if self.starts_as_copy:
             constants = dict(self.constants)
             if self.alone():
                 constants["cluster.engine.readiness.ALONE_GRACE_S"] = ALONE_GRACE_S
             with self.log.open("ab") as log:
                 self.process = Forked(
-                    ["up", *arguments],
+                    ["up", *self.all_arguments],
                     env=environment,
                     stdout=log,
                     stderr=log,
@@ -224,7 +227,7 @@ class NodeProcess:
         package = next(name for name in ("dayfly", "node") if (self.code / name / "__main__.py").exists())
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                [*self.prefix, sys.executable, "-m", package, "up", *arguments],
+                [*self.prefix, sys.executable, "-m", package, "up", *self.all_arguments],
                 cwd="/",  # The checkout may have a `dayfly.toml` of the user.
                 env=environment,
                 stdin=subprocess.DEVNULL,

@@ -75,7 +75,7 @@ class ProfiledNode(BenchNode):
     def start(self) -> Self:
         profile = Path(os.environ[PROFILE]).resolve() / f"{self.port}.txt"
         program = Path(__file__).with_name("profiled_node.py")
-        command = [sys.executable, str(program), str(profile), "up", *self.arguments]
+        command = [sys.executable, str(program), str(profile), "up", *self.all_arguments]
         environment = {k: v for k, v in os.environ.items() if not k.startswith("DAYFLY_")}
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(

@@ -403,7 +403,7 @@ def test_the_commands_of_the_page_work_from_the_top(tmp_path) -> None:
         key = home.home / "cluster.key"
         assert dayfly("keygen", "-o", str(key)).code == 0
         with (
-            bare.in_background(f"{up} --peer {server.peer} --key-file {key}"),
+            bare.in_background(f"{up} --peer {server.peer} --key-file {key} --no-private"),
             home.in_background(page.take("--join")),
         ):
             wait_until(lambda: node.answers and len(node.peers) == 1, "the nodes are linked")

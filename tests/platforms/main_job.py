@@ -64,6 +64,7 @@ def main_job(machine: Machine) -> str:
     machine.run("keygen", "-o", "cluster.key")
     peer, redis_port = f"127.0.0.1:{free_port()}", free_port()
     both = ("--cluster", f"test-{secrets.token_hex(4)}", "--key-file", "cluster.key", "--multicast", "off")
+    both += ("--no-private",)
     first = machine.up(*both, "--data-dir", "first", "--peer", peer, "--redis", str(redis_port))
     second = machine.up(*both, "--data-dir", "second", "--join", peer)
     for node in (first, second):
