@@ -87,9 +87,18 @@ async def test_interfaces_may_come_and_go() -> None:
     assert heard[0] == beacon
 
 
-def test_without_lan_only_beacons_from_loopback_count() -> None:
-    """On Windows the receiver is bound to all addresses, so datagrams from the network reach it."""
-    codec, heard = BeaconCodec([open_beacon_key("c")]), list[tuple[bool, str]]()
+@pytest.mark.parametrize(
+    ("lan", "avoids_loopback", "there", "expected"),
+    [
+        (False, True, ["127.0.0.1", "192.0.2.1"], ["127.0.0.1"]),
+        (True, False, ["127.0.0.1", "192.0.2.1"], ["192.0.2.7", "127.0.0.1"]),
+        (True, True, ["127.0.0.1", "192.0.2.1"], ["192.0.2.7"]),
+        (True, True, ["127.0.0.1"], ["192.0.2.7", "127.0.0.1"]),
+    ],
+)
+def test_which_beacons_count(monkeypatch, lan, avoids_loopback, there, expected):
+    """On Windows the receiver is bound to all addresses, so datagrams from any interface reach it."""
+    codec, heard = BeaconCodec([open_beacon_key("c")]), []
 
     class Receiver:
         def __init__(self) -> None:
@@ -100,10 +109,14 @@ def test_without_lan_only_beacons_from_loopback_count() -> None:
                 raise BlockingIOError
             return codec.encode(Beacon(bytes(16), 7946, 1)), (self.sources.pop(0), 1)
 
-    for lan in (False, True):
-        discovery = Discovery(GROUP, 1, lan=lan, codec=codec)
-        discovery._drain(Receiver(), lambda _, source, lan=lan: heard.append((lan, source)), ignore)
-    assert heard == [(False, "127.0.0.1"), (True, "192.0.2.7"), (True, "127.0.0.1")]
+    discovery = Discovery(
+        GROUP, 1, lan=lan, codec=codec, avoids_loopback=avoids_loopback, addresses=lambda: there
+    )
+    monkeypatch.setattr(discovery, "_join", lambda _, interface: discovery._senders.setdefault(interface))
+    discovery._update_interfaces(Receiver())
+    discovery._drain(Receiver(), lambda _, source: heard.append(source), ignore)
+    assert heard == expected
+    assert ("127.0.0.1" in discovery.interfaces) == ("127.0.0.1" in expected)
 
 
 async def hear_own_beacon_on(count):
