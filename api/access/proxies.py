@@ -113,6 +113,11 @@ class Sender:
         return any(each is not None and each in network for each in same for network in self._trusted)
 
 
+def ip_of(client: str) -> str:
+    """Return the IP address in a client's name, without the words that `Sender.client` adds to loopback."""
+    return client.removeprefix("proxy at ").partition(" ")[0]
+
+
 def _parse(text: str) -> IPv4Address | IPv6Address | None:
     """Parse an IP address. A port, which some load balancers add, and a zone are dropped."""
     if match := _WITH_PORT.fullmatch(text):

@@ -1,8 +1,8 @@
 """Decide from its head whether a request is allowed.
 
-The checks run in this order: host and origin, credentials, the right to retract, the posting rate. They
-return the `Problem` to send, or else None or the client's `Grant`. Header names are in lower case, methods in
-upper case, and `now_s` is monotonic.
+The checks run in this order: network, host and origin, credentials, the right to retract, the posting rate.
+They return the `Problem` to send, or else None or the client's `Grant`. Header names are in lower case,
+methods in upper case, and `now_s` is monotonic.
 
 What differs between paths is in `api.access.policy`. The route then checks the grant (`api.access.grant`).
 """
@@ -98,6 +98,7 @@ class Access:
         named: the tokens of the cluster's token table. Set by `create_app`, which knows the node.
         unencrypted: notes valid secrets that crossed a network without TLS. It refuses them only if told to.
         session_grant: finds the grant of a cookie or `X-Session-Id`. Not asked on a wholly open node.
+        check_network: returns the refusal for an IP address that the port does not serve, or None.
     """
 
     def __init__(
@@ -119,6 +120,7 @@ class Access:
         self._open_retract = open_retract
         self.named: NamedTokens | None = None
         self.session_grant: SessionHook | None = None
+        self.check_network: Callable[[str], Problem | None] = lambda _: None
         self.grant_watcher = GrantWatcher()
         self.unencrypted = Unencrypted()
         self.credentials = credentials or Credentials()
@@ -211,9 +213,12 @@ class Access:
     def _check_site(
         self, headers: Headers, method: str, query: bytes, address: str, now_s: float, *, is_websocket: bool
     ) -> Problem | None:
-        """Check host and origin. Log a refusal, because browsers and apps such as ntfy hide its text."""
+        """Check network, host and origin. Log a refusal, because browsers and apps hide its text."""
         allowed = self._hosts_allowed, self._origins_allowed
-        problem = to_log = check_host_and_origin(headers, method, is_websocket, *allowed)
+        problem = self.check_network(address) or check_host_and_origin(
+            headers, method, is_websocket, *allowed
+        )
+        to_log = problem
         # A page that may not post gets no CORS headers, so its reads and preflights fail in the browser.
         # Only the URLs in a video's manifest, which name a `result`, are open to all origins.
         if problem is None and method in SAFE_METHODS and not query.startswith(b"result="):

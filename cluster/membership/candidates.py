@@ -272,6 +272,10 @@ class Candidates:
                 else:
                     candidate.node_id, candidate.forgotten = None, candidate.join is None
 
+    def join_addresses(self) -> list[str]:
+        """Return what the `--join` entries have last resolved to."""
+        return [address for join in self._join.values() for address in join.listed]
+
     def joins_to(self, nodes: Collection[bytes], addresses: Collection[str]) -> set[str]:
         """Return the `--join` entries that lead only to these nodes or addresses."""
         theirs = {a for a, c in self._known.items() if c.node_id in nodes or a in addresses}

@@ -45,6 +45,7 @@ FIXES = {
     "key": f"{_SAME_KEY}, unless one was removed; after `dayfly rekey`, see `dayfly invite --rekey`",
     "open": _SAME_KEY,
     "encrypted": _SAME_KEY,
+    "lan-only": "give all nodes a cluster key, or on the node that refuses, name the other in --join",
 }
 
 _LOG_IN = (
@@ -56,6 +57,7 @@ REFUSAL_FIXES = {
     "auth-required": _LOG_IN,
     "forbidden": _LOG_IN,
     "bad-host": "use an IP address or localhost, or start the node with this name in --http-host",
+    "lan-only": "run doctor in the node's network, or close the cluster with a key",
 }
 
 

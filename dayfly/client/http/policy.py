@@ -97,8 +97,8 @@ def is_busy(error: RequestError) -> bool:
 
 def is_node_unwell(refused: NodeRefused) -> bool:
     """Return whether a refusal is a reason to send later requests to another node."""
-    codes = (CATCHING_UP, UNREADABLE, "wrong-clock", "busy", "bad-host", "not-durable", "store-full")
-    return refused.code in codes or refused.is_uncertain
+    codes = (CATCHING_UP, UNREADABLE, "wrong-clock", "busy", "not-durable", "store-full")
+    return refused.code in (*codes, "bad-host", "lan-only") or refused.is_uncertain
 
 
 def _concerns_one_node(error: RequestError, is_file: bool) -> bool:

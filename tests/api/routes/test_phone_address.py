@@ -28,7 +28,7 @@ PROXIED = ClientLocation("", "a.example", "https://a.example", "")
         ([], PROXIED, [], ["https://a.example"]),
         ([], HERE, ["192.0.2.2"], "dayfly up --lan"),
         ([], ALIAS_OF_LOOPBACK, ["192.0.2.2"], "dayfly up --lan"),
-        ([LAN, ("http", "127.0.0.1:81")], HERE, ["192.0.2.2"], "--http 0.0.0.0:81"),
+        ([LAN, ("http", "127.0.0.1:81")], HERE, ["192.0.2.2"], "--lan --http 81"),
         ([LAN], HERE, [], "no network address"),
         ([LAN], PORT_OF_CONTAINER, ["172.17.0.2"], "--public-url"),
     ],

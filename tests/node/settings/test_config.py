@@ -213,7 +213,23 @@ def test_lan_opens_default_hosts_and_leaves_given_ones() -> None:
     assert (ports.http, ports.peer) == (("::", 9000), ("::", 9001))
     fixed = load_from(lan | {"http": ["127.0.0.1:9000"], "peer": ["10.0.0.1:9001"]})
     assert (fixed.http, fixed.peer) == (("127.0.0.1", 9000), ("10.0.0.1", 9001))
-    assert opened == replace(load_from(), lan=True, http=opened.http, peer=opened.peer)
+    unlimited = replace(opened, http_lan_refusal="", peer_lan_refusal="")
+    assert unlimited == replace(load_from(), lan=True, http=opened.http, peer=opened.peer)
+    assert fixed.http_lan_refusal == fixed.peer_lan_refusal == ""
+
+
+def test_a_port_that_lan_has_opened_names_the_way_out_as_the_user_writes_settings() -> None:
+    def ways_out(config):
+        return [
+            each.rpartition("address: ")[2] for each in (config.http_lan_refusal, config.peer_lan_refusal)
+        ]
+
+    by_flags = load_from({"lan": ["true"], "open": ["true"]})
+    assert ways_out(by_flags) == ["--http '[::]:8080'", "--peer '[::]:7946'"]
+    mixed = load(gather({}, {"DAYFLY_HTTP": "81"}, write(Path("f.toml"), "lan = true")))
+    assert ways_out(mixed) == ["DAYFLY_HTTP=[::]:81", 'peer = "[::]:7946" in dayfly.toml']
+    assert ways_out(load_from({"lan": ["true"], "key_file": ["cluster.key"]})) == ["", ""]
+    assert ways_out(load_from()) == ["", ""]
 
 
 @pytest.mark.parametrize("text", ["8081", ":8081"])
