@@ -172,3 +172,19 @@ def host_cluster(*options: str) -> Generator[HostCluster, None, None]:
         raise
     finally:
         made.close()
+
+
+def lan_node(cluster, host, hostname, *options, port=8080):
+    arguments = ["--lan", "--cluster", cluster.name, "--log-format", "json", *options]
+    node = HostNode(host, arguments, port, None)
+    node.prefix += ("unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', hostname)
+    cluster.nodes.append(node.start())
+    cluster.hosted.append(node)
+    return node
+
+
+def ask(host, address, method, path, port=8080, **headers):
+    with host.space.entered(), contextlib.closing(http.client.HTTPConnection(address, port, 10)) as client:
+        client.request(method, path, headers={k.replace("_", "-"): v for k, v in headers.items()})
+        answer = client.getresponse()
+        return answer.status, answer.headers, answer.read()

@@ -6,8 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.hosts.network import network
-from tests.hosts.nodes import HostNode, host_cluster
-from tests.hosts.test_addresses import ask, lan_node
+from tests.hosts.nodes import HostNode, ask, host_cluster, lan_node
 from tests.processes import wait_until
 
 pytestmark = pytest.mark.heavy
