@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from api import HttpLimits
+from dayfly.cli.options import NodeSettings
 from dayfly.client import BadOption, Client, NodeRefused, NodeUnreachable, Reach, ReceivedRecord
 from dayfly.client.async_client import TrioClient
 from dayfly.client.request import NodeAddress, NodeResponse
@@ -344,6 +345,28 @@ def test_a_watch_moves_between_nodes_and_delivers_every_record_once() -> None:
 def test_a_host_or_a_port_is_enough_to_name_a_node(written: str, url: str) -> None:
     """Without `http://`, the port is 8080 as for `dayfly up`, and a number is a port on this machine."""
     assert [address.node for address in Client(written).addresses] == [url]
+
+
+@pytest.mark.parametrize(
+    ("written", "url"),
+    [
+        ("desk", "https://desk:8080"),
+        ("10.0.0.7:80", "https://10.0.0.7:80"),
+        ("[fd00::1]", "https://[fd00::1]:8080"),
+        ("127.example", "https://127.example:8080"),
+        ("localhost.example", "https://localhost.example:8080"),
+        ("http://desk", "http://desk"),
+        ("LocalHost", "http://LocalHost:8080"),
+        ("127.0.0.2:81", "http://127.0.0.2:81"),
+        ("[::1]", "http://[::1]:8080"),
+        ("8081", "http://127.0.0.1:8081"),
+    ],
+)
+@pytest.mark.parametrize(("user", "token"), [("me:secret", ""), ("", "secret")])
+def test_with_a_secret_a_bare_address_means_https_except_on_loopback(written, url, user, token):
+    settings = NodeSettings(written, user, token, None, named=True, only_given=True, or_demo=True)
+    for client in (Client(written, user=user, token=token), settings.client()):
+        assert [address.node for address in client.addresses] == [url]
 
 
 def test_https_at_a_plain_port_says_what_to_write(node: NodeProcess) -> None:
