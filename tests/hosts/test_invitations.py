@@ -60,6 +60,19 @@ def test_the_cluster_is_closed_and_a_stranger_learns_why(machines):
     assert first.linked() == ["host2", "host3"]
 
 
+def test_a_token_for_a_bare_address_never_travels_unencrypted(machines):
+    first, *_, stranger, _ = machines
+    token = first.token("bare")
+    listing = f"dayfly list --node {first.host.address} --token {token}"
+    refusal = stranger.run(listing, 3)
+    assert [way for way in ("dayfly login", "--ca", "http://") if way not in refusal] == []
+    stranger.run(f"dayfly login {first.host.address} --token {token}")
+    stranger.run(listing)
+    stranger.run("dayfly logout")
+    first.run("dayfly token revoke bare")
+    assert "came unencrypted" not in first.log.read_text()
+
+
 def test_a_removed_machine_can_neither_link_nor_read(machines):
     """The new key never travels over links, and the tokens that the machine knew are revoked."""
     first, second, third, stranger, _ = machines
