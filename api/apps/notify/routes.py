@@ -18,7 +18,7 @@ from api.http.params import parse_json
 from api.http.reply import json_response
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
 from api.publish import wait_for_registry
-from api.routes.catching_up import require_ready
+from api.routes.catching_up import await_registry, require_ready
 from api.routes.posting import body_bytes
 from node.apps.alerts.members.health import FILES, TOKEN, subject_of
 from node.apps.alerts.notify.rule import RULE, Rule
@@ -56,6 +56,7 @@ def make_blueprint(node: Node) -> Blueprint:
     @operation(ResponseDoc(200, "The destinations.", {JSON: RulesView}))
     async def list_rules() -> Response:
         """List the destinations and their state. Needs the administrator's token."""
+        await await_registry(node)
         views = rule_views(node)
         return json_response(RulesView(views, [str(each) for each in warnings(node, views)]), _HEADERS)
 

@@ -12,6 +12,7 @@ from api.errors import Problem
 from api.http.params import Query, parse_limit
 from api.http.reply import json_response
 from api.openapi.declare import JSON, Parameter, ResponseDoc, operation
+from api.routes.catching_up import PARTIAL, require_complete
 from api.routes.records import ID
 from node.node import Node
 
@@ -65,8 +66,8 @@ def make_blueprint(node: Node) -> Blueprint:
     @needs(Need.READ)
     @operation(
         ResponseDoc(200, "The points; none if the name has no numbers.", {JSON: PlotView}),
-        problems=("bad-id",),
-        parameters=(_NAME, _POINTS),
+        problems=("bad-id", "catching-up"),
+        parameters=(_NAME, _POINTS, PARTIAL),
     )
     async def get_plot(name: str) -> Response:
         """Get the numbers of a series as a few points, as the dashboard plots them.
@@ -76,6 +77,7 @@ def make_blueprint(node: Node) -> Blueprint:
         current_grant().require_read(name)
         asked = Query(request.query_string).get("points")
         points_max = _parse_points(asked)
+        await require_complete(node)
         async with lock:
             plot = await _plot(node, name, points_max)
         if asked is None:

@@ -49,7 +49,7 @@ def _refusal(transfer: FileTransfer, size: int) -> NodeRefused | None:
 def _may_hold(transfer: FileTransfer, size: int) -> bool:
     """Return whether the node may have the bytes, under any name, from before its limit was lowered."""
     try:
-        with transfer.ask("GET", "/v1/files", None, {"accept": NDJSON}) as response:
+        with transfer.ask("GET", "/v1/files?partial=1", None, {"accept": NDJSON}) as response:
             return any(file.size == size for _, file in response.items(FileView))
     except NodeRefused as refused:
         if refused.code != "forbidden":

@@ -68,7 +68,7 @@ class Start:
         start_ms = clock.wall_ms - elapsed_ms
         old = list[ReceivedRecord]()
         query = {"since": start_ms - BEFORE_NOW_MS, **selection.parameters, "limit": LISTING_LIMIT}
-        with streams.get(with_query("/v1/records", query)) as response:
+        with streams.get(with_query("/v1/records", {**query, "partial": 1})) as response:
             page = response.decode(RecordPage)
         cursor = page.next
         has_new = False

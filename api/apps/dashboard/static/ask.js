@@ -20,12 +20,14 @@ export async function askAbout(route, name, query = {}, timeoutMs = TIMEOUT_MS) 
     return { body: null, trouble: "A browser cannot send this name. Use the command dayfly." };
   try {
     const answer = await fetch(`/v1/${route}/${encodeURIComponent(name)}?${new URLSearchParams(query)}`, {
-      headers: { ...PAGE, prefer: "caught-up" },
+      headers: PAGE,
       cache: "no-cache",
       signal: AbortSignal.timeout(timeoutMs),
     });
     const body = await answer.json();
     if (answer.ok) return { body, trouble: "" };
+    if (body.code === "catching-up")
+      return { body: null, trouble: "This node is still loading records from other nodes." };
     return { body: null, trouble: sentence(body.detail ?? `the node answered ${answer.status}`) };
   } catch {
     return { body: null, trouble: "The node does not answer." };

@@ -449,7 +449,7 @@ export class Feed {
 /** Return a page of records, or else why there is none. */
 async function fetchPage(query, signal) {
   try {
-    const answer = await fetch(`/v1/records?${new URLSearchParams(query)}`, {
+    const answer = await fetch(`/v1/records?${new URLSearchParams({ ...query, partial: "1" })}`, {
       headers: FROM_PAGE,
       cache: "no-store",
       signal,

@@ -52,7 +52,7 @@ export class Later {
       let page;
       do {
         page = await ask(
-          `/v1/series?${new URLSearchParams({ waiting: "1", brief: "1", limit: String(PAGE), after: all.at(-1)?.name ?? "" })}`,
+          `/v1/series?${new URLSearchParams({ waiting: "1", brief: "1", partial: "1", limit: String(PAGE), after: all.at(-1)?.name ?? "" })}`,
         );
         all.push(...page.series);
       } while (page.more && page.series.length && all.length < NAMES_MAX);

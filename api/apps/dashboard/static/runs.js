@@ -1,6 +1,6 @@
 // The dialog that shows one check: its state, the output of its last failure, and its runs with their times.
 
-import { askAbout } from "./ask.js";
+import { LARGE_TIMEOUT_MS, askAbout } from "./ask.js";
 import { addDialog, keepLoading } from "./dialog.js";
 import { element } from "./dom.js";
 import { clock, duration, measured, visible } from "./format.js";
@@ -36,7 +36,7 @@ export function addRunsDialog(now, stateOf) {
     );
     let drawn = ""; // Drawing the same again would end a selection.
     keepLoading(async () => {
-      const { body: check, trouble } = await askAbout("checks", name);
+      const { body: check, trouble } = await askAbout("checks", name, {}, LARGE_TIMEOUT_MS);
       put(warning, visible(trouble));
       const key = JSON.stringify([check, Math.floor(now() / MINUTE_MS)]);
       if (key === drawn) return;

@@ -14,7 +14,9 @@ const ASK_MS = { changed: 1000, quiet: 15_000 };
 export async function listed(name, { brief = false } = {}) {
   const {
     series: [first],
-  } = await ask(`/v1/series?${new URLSearchParams({ prefix: name, limit: "1", brief: String(brief) })}`);
+  } = await ask(
+    `/v1/series?${new URLSearchParams({ prefix: name, limit: "1", brief: String(brief), partial: "1" })}`,
+  );
   return first?.name === name ? first : undefined;
 }
 

@@ -72,7 +72,7 @@ export class Topics {
     this.stale = false;
     let pauseMs = 5000;
     try {
-      const { topics, more, ...totals } = await ask("/v1/topics", PAUSE.mostMs);
+      const { topics, more, ...totals } = await ask("/v1/topics?partial=1", PAUSE.mostMs);
       pauseMs = Math.min(PAUSE.mostMs, Math.max(PAUSE.leastMs, (performance.now() - start) * PAUSE.factor));
       this.topics = topics;
       this.more = more;

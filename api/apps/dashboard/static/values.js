@@ -74,7 +74,7 @@ class Panel {
     for (const value of this.values.values()) if (value.onScreen) value.tick();
     if (this.asking || performance.now() - this.askedAt < ASK_MS[this.changed ? "changed" : "quiet"]) return;
     Object.assign(this, { asking: true, changed: false, askedAt: performance.now() });
-    const page = await ask(`/v1/series?numbers=1&brief=1&limit=${this.limit}`).catch(() => null);
+    const page = await ask(`/v1/series?numbers=1&brief=1&partial=1&limit=${this.limit}`).catch(() => null);
     this.asking = false;
     if (page) this.#show(page); // otherwise the values grow older, and the header says that the node is gone
   }
@@ -163,7 +163,7 @@ class Value {
       return;
     this.asking = true;
     try {
-      const path = `/v1/plots/${encodeURIComponent(this.name)}?points=${PLOT_POINTS}`;
+      const path = `/v1/plots/${encodeURIComponent(this.name)}?points=${PLOT_POINTS}&partial=1`;
       const plot = await ask(path, PLOT_TIMEOUT_MS);
       Object.assign(this, { plotted: { unit: "", ...plot, version, at: performance.now() }, tail: null });
       this.#draw();

@@ -37,7 +37,7 @@ export class Videos {
     const { media } = this.status.node; // a limited token is not told the number
     const total = media ? Object.values(media.states).reduce((sum, n) => sum + n, 0) : null;
     try {
-      const { jobs, more } = total !== 0 ? await ask(`/v1/jobs?limit=${SHOWN_MAX}`) : { jobs: [] };
+      const { jobs, more } = total !== 0 ? await ask(`/v1/jobs?partial=1&limit=${SHOWN_MAX}`) : { jobs: [] };
       this.#show(jobs);
       $("videos-count").textContent = more
         ? `The newest ${SHOWN_MAX}${total ? ` of ${count(total)}` : ""}`

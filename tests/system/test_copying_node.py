@@ -1,0 +1,150 @@
+"""A node that is still copying the records of its peers does not answer as if it had them all."""
+
+import hashlib
+import json
+import signal
+import socket
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from cluster.engine.readiness import Readiness
+from dayfly import Client, NodeRefused
+from tests.dayfly.commands import dayfly
+from tests.processes import cluster, free_port, wait_until
+from tests.system.durable import wait_answers
+
+pytestmark = pytest.mark.heavy
+
+NO_HOLDS = {"api.routes.catching_up.HOLD_S": 0, "api.routes.catching_up.READ_HOLD_S": 0}
+COMPLETE_READS = (
+    *("/listAllRecentData?", "/v1/records?", "/v1/records?since=1h&", "/v1/records?before=now&"),
+    *(
+        "/v1/records?before=0123456789ab.1.0&",
+        "/v1/files?",
+        "/v1/folders/notes/?",
+        "/v1/jobs?",
+        "/v1/topics?",
+    ),
+    *("/v1/series?", "/v1/series/home/door?", "/v1/series/home/door?history=1&", "/v1/plots/home/door?"),
+    *("/v1/checks?", "/v1/pauses?", "/home/door?"),
+    *("/alerts/json?poll=1&", "/alerts/sse?poll=1&since=1h&", "/alerts/raw?poll=1&since=latest&"),
+)
+
+
+def old_post(id, raw):
+    return json.dumps({"id": id, "raw": raw, "signature": hashlib.md5(raw.encode()).hexdigest()})
+
+
+def never_ready():
+    Readiness.tick = lambda self, now: []
+
+
+@pytest.fixture(scope="module")
+def pair():
+    """A ready node, and a linked one whose copy never ends."""
+    with cluster() as c:
+        peer = c.add(multicast=False).wait_ready()
+        peer.ask("PUT", "/v1/series/home/door", "open")
+        peer.ask("PUT", "/v1/files/held.txt", "bytes")
+        peer.ask("POST", "/alerts", "disk full")
+        c.constants = NO_HOLDS
+        node = c.add("--join", peer.get("/v1/node")["peer"], multicast=False)
+        node.kill()
+        node.prepare = never_ready
+        wait_answers(node.start())
+        wait_until(lambda: node.records == peer.records, "the records have arrived")
+        yield peer, node
+
+
+@pytest.mark.parametrize("target", COMPLETE_READS)
+def test_a_list_a_poll_or_a_value_is_refused_unless_a_part_will_do(pair, target):
+    _, node = pair
+    refused = node.ask("GET", target)
+    assert (refused.status, refused.headers["retry-after"]) == (503, "1")
+    assert b"?partial=1" in refused.body
+    assert node.ask("GET", f"{target}partial=1", prefer="caught-up").status == 200
+
+
+def test_what_the_copy_cannot_falsify_is_served(pair):
+    _, node = pair
+    cursor = node.get("/v1/records?since=now")["next"]
+    id = node.ask("POST", "/alerts", "first").json()["id"]
+    assert node.ask("POST", "/alerts", "second").status == 200
+    assert node.ask("POST", "/postNewData", old_post("own", "text")).status == 200
+    page = node.get(f"/v1/records?since={cursor}")
+    assert [record["raw"] for record in page["records"]] == ["first", "second", "text"]
+    assert node.get(f"/v1/records?before={page['next']}&limit=1")["records"][0]["raw"] == "second"
+    assert node.ask("GET", f"/alerts/raw?poll=1&since={id}").body == b"second\n"
+    assert node.get("/v1/records/own")["raw"] == "text"
+    assert node.ask("GET", "/v1/files/held.txt").body == b"bytes"
+    assert [node.ask("GET", f"/v1/records/none{query}").status for query in ("", "?partial=1")] == [503, 404]
+
+
+def test_a_value_that_was_stamped_since_the_start_is_served(pair):
+    _, node = pair
+    node.ask("PUT", "/v1/series/home/temp", "21")
+    assert node.get("/v1/series/home/temp")["raw"] == "21"
+    assert dayfly("get", "home/temp", "--node", node.url).out == "21"
+    assert node.ask("GET", "/v1/series/home/temp?history=1").status == 503
+
+
+def test_the_client_lists_elsewhere_and_watches_here(pair):
+    peer, node = pair
+    with pytest.raises(NodeRefused, match="still copying"):
+        list(Client(node.url, timeout_s=1).list())
+    assert Client(node.url, peer.url).newest("home/door").raw == "open"
+    with Client(node.url).watch("watched/") as watch:
+        node.post("news", "watched/1")
+        assert next(watch).raw == "news"
+
+
+def test_a_restarted_node_knows_what_has_happened_meanwhile(tmp_path):
+    address = f"127.0.0.1:{free_port()}"
+    with cluster() as c, ThreadPoolExecutor(6) as pool:
+        # However busy the machine is, the copy ends within the holds.
+        c.constants = dict.fromkeys(NO_HOLDS, 60)
+        a = c.add("--peer", address, multicast=False).wait_ready()
+        a.ask("PUT", "/v1/series/home/door", "open")
+        b = c.add("--join", address, "--data-dir", str(tmp_path), multicast=False).wait_ready()
+        b.post("This waits for the disk.")
+        b.kill()
+        a.ask("PUT", "/v1/series/home/door", "locked")
+        a.post("paid", "order-7")
+        a.ask("POST", "/alerts", "disk full")
+        a.signal(signal.SIGSTOP)
+        wait_answers(b.start())
+        line = json.dumps({"id": "order-7", "raw": "refunded"})
+        asked = [
+            pool.submit(b.ask, "GET", "/v1/series/home/door"),
+            pool.submit(b.ask, "GET", "/alerts/raw?poll=1"),
+            pool.submit(b.ask, "POST", "/listAllRecentData"),
+            pool.submit(b.ask, "POST", "/postNewData", old_post("order-7", "refunded")),
+            pool.submit(b.ask, "PUT", "/v1/records/order-7", "refunded"),
+            pool.submit(b.ask, "POST", "/v1/records", line, content_type="application/x-ndjson"),
+        ]
+        # Posts without an id do not wait.
+        assert [b.ask(*post.split(), "x").status for post in ("POST /v1/records", "PUT /v1/series/n")] == [
+            201
+        ] * 2
+        a.signal(signal.SIGCONT)
+        value, poll, listing, *posts, batch = (each.result() for each in asked)
+        assert (value.json()["raw"], poll.body) == ("locked", b"disk full\n")
+        assert "paid" in [record["raw"] for record in listing.json()["data_list"]]
+        assert [*(post.status for post in posts), batch.json()["status"]] == [409] * 3
+
+
+def test_the_last_survivor_serves_what_it_holds(tmp_path):
+    with cluster("--data-dir", str(tmp_path)) as c, socket.create_server(("127.0.0.1", 0)) as silent:
+        first = c.add(multicast=False).wait_ready()
+        first.ask("PUT", "/v1/series/home/door", "open")
+        first.kill()
+        c.constants = dict.fromkeys(NO_HOLDS, 0.5)
+        node = c.add(
+            "--join", f"127.0.0.1:{silent.getsockname()[1]}", "--join-timeout", "5m", multicast=False
+        )
+        wait_answers(node)
+        assert [record["raw"] for record in node.listing()] == ["open"]
+        assert [record.raw for record in Client(node.url).list()] == ["open"]
+        assert dayfly("get", "home/door", "--node", node.url).out == "open"
+        assert not node.answers
