@@ -177,5 +177,5 @@ class FilesView(msgspec.Struct, frozen=True):
     bytes: int
     bytes_max: int
     totals: dict[str, int]
-    barriers: list[BarrierView] = []
-    disk_shortage: str = ""
+    barriers: list[BarrierView]
+    disk_shortage: str

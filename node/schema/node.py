@@ -18,12 +18,12 @@ class AccessView(msgspec.Struct, frozen=True):
     writing: str
     reading: str
     https: bool
-    private: bool = False
-    exposed: list[str] = []
-    anonymous: dict[str, list[str]] = {}
-    open_peers: list[str] = []
-    unknown_peers: list[str] = []
-    unencrypted: list[str] = []
+    private: bool
+    exposed: list[str]
+    anonymous: dict[str, list[str]]
+    open_peers: list[str]
+    unknown_peers: list[str]
+    unencrypted: list[str]
 
 
 class MemoryShortage(msgspec.Struct, frozen=True):
@@ -55,9 +55,9 @@ class JournalView:
     waiting: int
     trouble: str
     set_aside: str
-    read_error: str = ""
-    damaged: int = 0
-    lacks_records: bool = False
+    read_error: str
+    damaged: int
+    lacks_records: bool
 
 
 @dataclass(slots=True)

@@ -90,7 +90,7 @@ class InboxState:
             self._db.executescript("PRAGMA journal_mode = WAL")
             if not version:
                 self._db.executescript(_SCHEMA)
-            # Earlier releases ignore this table, so the version stays and they can still open the state.
+            # A stored state of this version may lack this table.
             self._db.execute(
                 "CREATE TABLE IF NOT EXISTS folder (id INTEGER PRIMARY KEY, entry BLOB NOT NULL)"
             )

@@ -1,10 +1,10 @@
 """The mapping between the paths of a folder and the names of its files on the nodes. No I/O.
 
-A name is the path, letter for letter, with two exceptions that keep it valid for every release:
+A name is the path, letter for letter, with two exceptions that keep it a valid id:
 
 - A part loses its direction marks, and is shortened if no disk of Linux could hold it (`portable_parts`).
 - A path that is too long for an id is shortened (`name_for`), and stands whole in an attribute. Receivers
-  that do not know this save the file under the short name.
+  that do not read it save the file under the short name.
 
 Composed and decomposed letters stay as they are, because Linux tells them apart. A typed prefix finds both.
 """

@@ -90,7 +90,7 @@ def _cells(row: Series, now_ms: int) -> tuple[str, str, str, str]:
 
 
 def _plan_cells(row: Series, now_ms: int) -> tuple[str, str, str]:
-    """Return the state, time and text of a scheduled message, or of an alarm of an earlier release."""
+    """Return the state, time and text of a scheduled message, or of an alarm without a definition."""
     if row.plan is None or row.late_since is not None:
         message = row.plan or row.newest
         return "late", f"for {time_span(now_ms - (row.late_since or now_ms))}", message.raw if message else ""

@@ -5,10 +5,23 @@ import json
 import threading
 from contextlib import contextmanager
 
+import msgspec
 from click.testing import CliRunner
 
+from api.routes.status import PeersView
+from cluster.status import PeerView
 from dayfly.cli.main import cli
 from tests.dayfly.commands import answering
+
+
+def shown_peer(**fields):
+    """Return an entry of `/v1/peers`, by default for a linked node."""
+    return msgspec.to_builtins(PeerView("", "birch", "10.0.0.2:7", "", "up", offset_ms=0)) | fields
+
+
+def shown_peers(peers, **fields):
+    """Return the body of `/v1/peers`."""
+    return msgspec.to_builtins(PeersView("open", peers, [], {}, False, {}, [], [])) | fields
 
 
 def run(command, answer, *arguments):

@@ -27,6 +27,7 @@ from dayfly.cli.doctor.node_state import NodeState
 from dayfly.cli.peer_words import Peer
 from tests.api.nodes import lone_node
 from tests.certificates import make_certificate
+from tests.dayfly.cli.fake_nodes import shown_peer
 from tests.dayfly.commands import Result, answering, dayfly, on_terminal
 from tests.doctor import PATIENT_DOCTOR, forked_doctor
 from tests.processes import ROOT, NodeProcess, cluster, free_port, wait_until
@@ -219,11 +220,6 @@ def facts(shown: dict[str, Any], *peers: dict[str, Any], **changed: Any) -> Fact
     return Facts("http://x", responses, shown["version"], open_meant=False)
 
 
-def peer(**changed: Any) -> dict[str, Any]:
-    """Return a linked peer."""
-    return {"name": "birch", "address": "10.0.0.2:7", "state": "up", "offset_ms": 0, "error": ""} | changed
-
-
 def of(check: str, facts: Facts) -> list[tuple[str, str]]:
     """Return level and fix of each result for this check. Check that every problem has a fix."""
     found = list(findings(facts))
@@ -240,7 +236,7 @@ def test_levels_change_at_their_limits(shown: dict[str, Any]) -> None:
     assert [lag(ms) for ms in (LAG_WARN_MS - 1, LAG_WARN_MS, LAG_BAD_MS - 1, LAG_BAD_MS)] == [
         *("good", "warning", "warning", "bad")
     ]
-    clocks = [of("clock", facts(shown, peer(offset_ms=-CLOCK_WARN_MS - i)))[0][0] for i in (0, 1)]
+    clocks = [of("clock", facts(shown, shown_peer(offset_ms=-CLOCK_WARN_MS - i)))[0][0] for i in (0, 1)]
     assert clocks == ["good", "warning"]
 
     def store(records: int, size: int) -> str:
@@ -264,7 +260,7 @@ def test_an_open_cluster_that_others_reach_is_warned_of_unless_it_is_meant(shown
 
 def test_another_cluster_is_no_problem_for_a_node_with_peers(shown: dict[str, Any]) -> None:
     """Two clusters can share a network on purpose."""
-    alone, linked = facts(shown), facts(shown, peer())
+    alone, linked = facts(shown), facts(shown, shown_peer())
     for each in (alone, linked):
         each.responses.other_clusters.append("10.0.0.9:7")
     assert of("others", alone)[0][0] == "warning"
@@ -283,6 +279,7 @@ def test_a_node_that_cannot_encode_matters_only_if_videos_wait(shown: dict[str, 
 def test_a_journal_error_is_bad_and_damage_a_warning(shown: dict[str, Any]) -> None:
     """If the disk fails, doctor reports an error. If a damaged file was replaced, it warns."""
     well = {"path": "/d", "restored": 0, "waiting": 0, "trouble": "", "set_aside": ""}
+    well |= {"read_error": "", "damaged": 0, "lacks_records": False}
     assert of("journal", facts(shown, journal=well))[0][0] == "good"
     assert of("journal", facts(shown, journal=well | {"trouble": "the disk is full"}))[0][0] == "bad"
     assert of("journal", facts(shown, journal=well | {"read_error": "disk I/O error"}))[0][0] == "bad"
@@ -321,7 +318,7 @@ def test_a_target_that_failed_last_is_a_warning(shown: dict[str, Any]) -> None:
 
 def test_silent_multicast_closed_ports_and_other_settings_are_told(shown: dict[str, Any]) -> None:
     """Doctor reports a firewall that blocks packets, and settings that differ from the node's own."""
-    base = facts(shown, peer())
+    base = facts(shown, shown_peer())
     silent = replace(base, group="239.1.1.1:7", sent_on=["127.0.0.1", "10.0.0.1"], heard_on=["127.0.0.1"])
     (multicast,) = [f for f in findings(silent) if f.check == "multicast"]
     assert multicast.level == "warning"
@@ -332,15 +329,15 @@ def test_silent_multicast_closed_ports_and_other_settings_are_told(shown: dict[s
     assert of("settings", replace(base, settings={"cluster": "other"}))[0][0] == "warning"
     assert of("settings", replace(base, settings={"ttl": "1000 ms"}))[0][0] == "warning"
     assert of("settings", replace(base, settings={"cluster": shown["cluster"]})) == []
-    lost = peer(state="lost", error="Connection refused", code="")
+    lost = shown_peer(state="lost", error="Connection refused", code="")
     assert of("peer", facts(shown, lost))[0][0] == "bad"
-    assert of("peer", facts(shown, lost, peer()))[0][0] == "warning"
+    assert of("peer", facts(shown, lost, shown_peer()))[0][0] == "warning"
 
 
 def test_a_link_that_ends_again_and_again_is_a_warning_in_a_mesh(shown):
-    assert of("link", facts(shown, peer(drops=2))) == []
-    assert of("link", facts(shown, peer(drops=3), tier="partial")) == []
-    ((level, fix),) = of("link", facts(shown, peer(drops=3)))
+    assert of("link", facts(shown, shown_peer(drops=2))) == []
+    assert of("link", facts(shown, shown_peer(drops=3), tier="partial")) == []
+    ((level, fix),) = of("link", facts(shown, shown_peer(drops=3)))
     assert level == "warning"
     assert "MTU" in fix
     assert fix.index("overloaded") < fix.index("MTU")
@@ -362,7 +359,7 @@ def test_a_link_that_ends_again_and_again_is_a_warning_in_a_mesh(shown):
     ],
 )
 def test_a_peer_that_clearly_holds_more_is_named(shown, held, tombstones, theirs, in_sync, expected):
-    peers = [peer(name="yew", records=held, in_sync=False), peer(records=theirs, in_sync=in_sync)]
+    peers = [shown_peer(name="yew", records=held, in_sync=False), shown_peer(records=theirs, in_sync=in_sync)]
     gathered = facts(shown, *peers, records=held, withdrawals=tombstones)
     (ready,) = (finding for finding in findings(gathered) if finding.check == "ready")
     assert ready.found == f"the node {expected}"
@@ -370,7 +367,7 @@ def test_a_peer_that_clearly_holds_more_is_named(shown, held, tombstones, theirs
 
 
 def test_a_new_node_that_copies_for_long_is_not_told_to_connect(shown):
-    gathered = facts(shown, peer(records=9000), started_at=0)
+    gathered = facts(shown, shown_peer(records=9000), started_at=0)
     gathered = replace(gathered, responses=replace(gathered.responses, ready=503))
     ((level, fix),) = of("ready", gathered)
     assert level == "bad"
@@ -378,7 +375,7 @@ def test_a_new_node_that_copies_for_long_is_not_told_to_connect(shown):
 
 
 def test_nodes_that_are_heard_in_vain_point_to_the_firewall(shown):
-    alone, linked = facts(shown), facts(shown, peer())
+    alone, linked = facts(shown), facts(shown, shown_peer())
     for each in (alone, linked):
         each.responses.heard_in_vain.update({"10.0.0.8:7": "timed out", "10.0.0.9:7": "timed out"})
     assert [of("firewall", each)[0][0] for each in (alone, linked)] == ["bad", "warning"]
@@ -407,11 +404,11 @@ def test_a_node_that_wants_credentials_is_told_from_one_that_is_not_there() -> N
 
 
 def test_a_mac_that_cannot_reach_its_network_is_told_of_the_permission(shown: dict[str, Any]) -> None:
-    refused = facts(shown, peer(state="lost", error="No route to host"))
+    refused = facts(shown, shown_peer(state="lost", error="No route to host"))
     silent = replace(facts(shown), sent_on=["127.0.0.1", "192.0.2.7"], heard_on=["127.0.0.1"])
     for each in (refused, silent):
         assert of("permission", each) == []
         [(level, fix)] = of("permission", replace(each, permission_needed=True))
         assert level == "warning"
         assert "Local Network" in fix
-    assert of("permission", replace(facts(shown, peer()), permission_needed=True)) == []
+    assert of("permission", replace(facts(shown, shown_peer()), permission_needed=True)) == []
