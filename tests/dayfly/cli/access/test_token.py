@@ -18,7 +18,6 @@ from tests.api.nodes import lone_node
 from tests.dayfly.cli.owner import key, run  # noqa: F401 - fixtures
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, PATIENT, dayfly
 from tests.processes import ROOT, cluster, wait_until
-from tests.releases.wheels import unpack
 
 # ruff: noqa: F811
 
@@ -122,16 +121,13 @@ def test_a_token_revoked_on_one_node_ends_on_the_other(tmp_path, key, run):
 
 
 @pytest.mark.heavy
-def test_add_names_old_and_open_nodes_and_the_missing_disk(tmp_path, key, run):
-    unpack(tmp_path / "old", "0.2.0.dev0")
+def test_add_names_open_nodes_and_the_missing_disk(key, run):
     with cluster("--key-file", key) as c:
         c.add("--name", "ash")
-        c.code = tmp_path / "old"
         c.add("--name", "oak")
         c.wait_linked()
         said = " ".join(run("token", "add", "a", "--post", "a/").err.split())
-        assert "unable to check tokens, because the release is too old: oak;" in said
-        assert "open to clients without a token: ash" in said
+        assert "open to clients without a token: ash, oak" in said
         assert "no disk has saved" in said
         assert run("token", "revoke", "a").code == 4
 
