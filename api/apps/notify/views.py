@@ -118,13 +118,13 @@ def _of_rule(view: RuleView, others: Mapping[str, bool] = {}) -> Iterator[Warnin
         found += f"; the others failed at their last try ({errors})"
         yield WarningView(found, f"a test that passes clears this: dayfly notify test {view.name}")
     elif len(view.nodes) < 2:
-        needs = "a current release" if view.url.startswith(("http", "ntfy+")) else "dayfly[notify]"
+        needs = "" if view.url.startswith(("http", "ntfy+")) else "; it needs dayfly[notify]"
         if any(others.values()):
-            fix = f"a node that has just started joins within {WAKING_S:g} s; otherwise it needs {needs}"
+            fix = f"a node that has just started joins within {WAKING_S:g} s{needs}"
         elif others:
             fix = f"start {' or '.join(sorted(others)[:_NAMED_MAX])}, or check the network"
         else:
-            fix = f"start another node, or add one with `dayfly invite`; it needs {needs}"
+            fix = f"start another node, or add one with `dayfly invite`{needs}"
         yield WarningView(f"only {view.nodes[0].name} can serve the destination {view.name}", fix)
 
 
