@@ -21,7 +21,6 @@ from dayfly.client.request import NodeAddress, NodeResponse
 from dayfly.client.selection import require_one_prefix
 from dayfly.client.transport import Repeat, Request, Transport
 from node.http_client.media_types import JSON, NDJSON, OCTETS
-from node.schema.results import Receipt as Receipt
 
 
 class BaseClient:
