@@ -6,10 +6,10 @@ a rule of the start, and not of `load`: `doctor` also reads the settings, withou
 
 from collections.abc import Mapping, Sequence
 
-from node.installation import in_image
+from node.installation import in_debian_package, in_image
 from node.settings.config import Config
 from node.settings.exposure import is_local_only
-from node.settings.sources import ConfigError, SettingText, setting_label
+from node.settings.sources import FILE_NAME, SHARED_FOLDER, ConfigError, SettingText, setting_label
 
 # How to give a key, and how to do without one.
 _FLAGS = ("--key-file FILE", "--open")
@@ -35,6 +35,8 @@ def check_key(
             key, consent = _KEYWORDS
         elif label == source:
             key, consent = _FLAGS if source.startswith("--") else _VARIABLES
+        elif in_debian_package() and source == str(SHARED_FOLDER / FILE_NAME):
+            key, consent = _FLAGS  # The system service has a key, and would refuse `open` in its file.
         else:
             key, consent = _TOML
     elif in_image() and not (is_embedded or (config.is_demo and is_local)):
