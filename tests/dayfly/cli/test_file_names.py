@@ -68,7 +68,7 @@ def test_a_bad_file_does_not_stop_the_others(run, tmp_path):
     for name in names:
         (tmp_path / name).write_text("x")
     sent = run("send", *names[:3], "/proc/self/mem", *names[3:])
-    assert (sent.code, [line["id"] for line in sent.lines]) == (1, ["m1", "café.txt", "m3"])
+    assert (sent.code, [line["id"] for line in sent.lines]) == (1, ["m1", "caf\ufffd.txt", "m3"])
     troubles = [line.removeprefix("dayfly: ").partition(":")[0] for line in sent.err.splitlines()]
     assert troubles == ["Icon·", "two·lines", "cannot send /proc/self/mem"]
 

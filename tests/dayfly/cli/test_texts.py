@@ -73,13 +73,11 @@ def test_an_option_in_another_encoding_is_named(node, option):
     ("data", "text"),
     [
         (saved("utf16.txt"), saved("utf16.txt").decode("utf-16")),
-        (saved("utf16-no-mark.txt"), "Backup done"),
-        (saved("latin1.txt"), "Säkerhetskopia klar"),
         ("\ufeff测试".encode("utf-16-be"), "测试"),
         ("Tür".encode("utf-8-sig"), "Tür"),
-        (("x" * MIB).encode("utf-32"), "x" * MIB),
+        (("x" * MIB).encode("utf-16"), "x" * MIB),
     ],
-    ids=range(6),
+    ids=range(4),
 )
 def test_the_command_and_the_client_post_the_text_that_was_meant(node, tmp_path, data, text):
     (file := tmp_path / "text").write_bytes(data)
@@ -92,12 +90,13 @@ def test_the_command_and_the_client_post_the_text_that_was_meant(node, tmp_path,
 @pytest.mark.parametrize(
     ("data", "cause"),
     [
-        (b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR", "is binary data and no text; to share a file, use dayfly send"),
-        ("Резервная копия".encode("cp1251"), "convert it to UTF-8"),
+        (b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR", "or share it with dayfly send"),
+        (saved("utf16-no-mark.txt"), "without a byte-order mark"),
+        (saved("latin1.txt"), "convert it to UTF-8"),
         ("cut".encode("utf-16")[:-1], "is not UTF-16"),
         (b"x" * (MIB + 1), "more than 1048576 bytes"),
     ],
-    ids=range(4),
+    ids=range(5),
 )
 def test_what_is_no_text_is_refused_with_its_cause(node, data, cause):
     done = post(node, stdin=data)
@@ -111,7 +110,7 @@ def test_the_client_changes_neither_a_str_nor_signed_bytes(node):
         record = client.get(client.post(text).id)
         assert record.raw == text
         assert client.post(text.encode(), id=record.id, signature=record.signature).result == "exists"
-    with pytest.raises(UnicodeDecodeError, match="it must arrive unchanged"):
+    with pytest.raises(UnicodeDecodeError, match="not UTF-8"):
         client.post(saved("utf16.txt"), signature="0")
     with pytest.raises(NodeRefused):
         client.post(b"\x89PNG\0")
@@ -142,13 +141,11 @@ def read_lines(node, prefix, data, size, is_json=False):
         (saved("mark.txt") * 2, saved("mark.txt").decode("utf-8-sig").splitlines() * 2),
         (saved("mark.ndjson") + b" \r\n", [json.loads(x)["raw"] for x in saved("mark.ndjson").splitlines()]),
         ("\ufeff\u4e0a\U0001f600\r\n\r\nb\r".encode("utf-16-be"), ["\u4e0a\U0001f600", "b"]),
-        ("one\ntwo\n".encode("utf-16-le"), ["one", "two"]),
-        ("one\ntwo".encode("utf-32"), ["one", "two"]),
-        ("20 €\n".encode("cp1252") + "Tür".encode(), ["20 €", "Tür"]),
+        ("1\nä\nend\0".encode(), ["1", "ä", "end\0"]),
         (b"one\rtwo\r", ["one", "two"]),
         (b"start\n1%\r2%", ["start", "1%\r2%"]),
     ],
-    ids=range(9),
+    ids=range(7),
 )
 def test_lines_arrive_clean_however_the_pipe_cuts_them(node, request, monkeypatch, data, texts, size):
     monkeypatch.setattr(lines, "LINES_PAUSE_S", 0)
@@ -157,8 +154,27 @@ def test_lines_arrive_clean_however_the_pipe_cuts_them(node, request, monkeypatc
 
 def test_a_damaged_line_of_utf16_spoils_no_other(node):
     data = "a\nb\ud800\nc\nd".encode("utf-16", "surrogatepass")[:-1]
-    told = [f"line {number} is skipped: it is damaged UTF-16-LE" for number in (2, 4)]
+    told = [
+        f"line {number} is skipped: it is not UTF-8 at byte {at}; convert it to UTF-8"
+        for number, at in ((2, 1), (4, 0))
+    ]
     assert read_lines(node, "damaged", data, 4096) == (["a", "c"], told)
+
+
+def test_no_line_of_unmarked_utf16_is_posted(node):
+    texts, told = read_lines(node, "unmarked", "one\ntwo\n".encode("utf-16-le"), 4096)
+    assert (texts, len(told)) == ([], 2)
+
+
+def test_a_first_line_that_is_shorter_than_a_mark_does_not_wait(node):
+    client, pieces = Client(node.url), iter([b"1\n"])
+
+    def read(_):
+        piece = next(pieces, b"")
+        assert piece or client.get("short").raw == "1"
+        return piece
+
+    assert lines.post_lines(client, read, lambda r: r | {"id": "short"}, print, False) == (1, 0)
 
 
 def test_a_long_line_is_reported_before_it_ends(node):

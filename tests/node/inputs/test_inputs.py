@@ -15,7 +15,7 @@ from node.inputs.text import NotText, charset_of, decode
 
 MANY = settings(max_examples=200)
 TEXTS = st.text(st.characters(codec="utf-8", min_codepoint=9, exclude_characters="\ufeff\ufffe"), min_size=1)
-UNICODE = ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"]
+UNICODE = ["utf-8", "utf-16-le", "utf-16-be"]
 LEGACY = ["cp1252", "cp1250", "cp1251", "iso-8859-15", "koi8-r", "gb18030"]
 
 
@@ -30,12 +30,12 @@ def test_a_mark_decides_the_encoding(text, encoding, charset):
 @MANY
 @given(TEXTS, st.sampled_from(UNICODE))
 def test_a_declared_unicode_encoding_is_obeyed(text, encoding):
-    assert decode(text.encode(encoding), encoding.upper()) == text
+    assert decode(text.encode(encoding), encoding.upper().replace("16-", "16")) == text
 
 
 @pytest.mark.heavy
 @MANY
-@given(TEXTS, st.sampled_from(["", "us-ascii", "ISO-8859-1", "windows-1251", "no-such-charset"]))
+@given(TEXTS, st.sampled_from(["", "us-ascii", "ISO-8859-1", "windows-1252", "no-such-charset"]))
 def test_utf8_stays_under_a_wrong_charset(text, charset):
     assert decode(text.encode(), charset) == text
 
@@ -52,8 +52,9 @@ def test_a_declared_legacy_charset_is_obeyed(data, charset):
 
 @pytest.mark.heavy
 @MANY
-@given(st.binary(max_size=40), st.sampled_from(["", "utf-16", "zlib", "idna", "a\0", "hex"]))
+@given(st.binary(max_size=40), st.sampled_from(["", "utf-16", "zlib", "idna", "a\0", "iso-2022-kr"]))
 def test_any_bytes_give_a_text_or_a_reason_and_signed_ones_never_change(data, charset):
+    decode(data, charset, notes=[]).encode()
     for exact in (False, True):
         try:
             text = decode(data, charset, exact=exact)
@@ -65,20 +66,17 @@ def test_any_bytes_give_a_text_or_a_reason_and_signed_ones_never_change(data, ch
 @pytest.mark.parametrize(
     ("text", "encoding", "charset"),
     [
-        ("Säkerhetskopia klar", "cp1252", ""),
-        ("20 € \N{EN DASH} due", "cp1252", ""),
         ("20 €", "cp1252", "ISO-8859-1"),
-        ("«\xa0café\xa0» à côté", "cp1252", ""),
-        ("Größe", "cp1252", ""),
-        ("Backup done\r\n", "utf-16-le", ""),
-        ("Диск полон", "utf-16-le", ""),
-        ("Tür offen", "utf-16-be", ""),
-        ("Backup done", "utf-16-be", "utf-16"),
+        ("20 €", "utf-8", "us-ascii"),
+        ("pełny", "cp1250", "windows-1250"),
+        ("谢谢", "gbk", "gbk"),  # These bytes are valid UTF-8 too.
+        ("Backup done", "utf-16-le", "utf-16"),
         ("完了", "iso-2022-jp", "ISO-2022-JP"),
         ("완료", "euc-kr", "EUC-KR"),
         ("完了", "shift_jis", "Shift_JIS"),
         ("abc\0def\0", "utf-8", ""),
-        ("\x01\x00\x02\x00", "utf-8", ""),
+        ("5\0\0\0\0\0", "utf-8", ""),
+        ("\x02framed\x03", "utf-8", ""),
     ],
 )
 def test_texts_as_programs_send_them(text, encoding, charset):
@@ -88,22 +86,23 @@ def test_texts_as_programs_send_them(text, encoding, charset):
 @pytest.mark.parametrize(
     ("data", "charset", "cause"),
     [
-        (b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR", "", "binary"),
-        (b"\x89PNG\r\n\x1a\n", "", "binary"),
-        (b"\xff\xd8\xff\xe0\0\x10JFIF\0", "", "binary"),
-        ("Диск полон".encode("cp1251"), "", "encoding is unknown"),
-        ("ディスクがいっぱい".encode("shift_jis"), "", "encoding is unknown"),
-        ("磁盘已满".encode("gbk"), "", "encoding is unknown"),
+        (b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR", "", "not UTF-8 at byte 0"),
+        ("Dysk jest pełny".encode("cp1250"), "", "not UTF-8 at byte 12"),
+        ("Größe".encode("cp1252"), "", "not UTF-8 at byte 2"),
         ("Tür zu, Tü".encode()[:-1], "", "not UTF-8 at byte 10"),
-        (b"T\xfcr", "utf-8", "as its charset says"),
-        (b"T\xfcr", "klingon", "unknown charset 'klingon'"),
-        (codecs.BOM_UTF16_LE + b"a\0b", "", "cut off"),
+        (b"T\xfcr", "utf-8", "not UTF-8 at byte 1"),
+        (b"T\x81r", "cp1250", "not cp1250 at byte 1"),
+        (b"T\xfcr", "klingon", "charset 'klingon' is unknown"),
+        (codecs.BOM_UTF16_LE + b"a\0b", "", "not UTF-16"),
+        ("ok".encode("utf-16-le"), "", "without a byte-order mark"),
+        ("Диск".encode("utf-16-be"), "", "without a byte-order mark"),
+        ("ok".encode("utf-32"), "", "UTF-32"),
+        ("ok".encode("utf-32-le"), "utf-32", "UTF-32"),
     ],
 )
 def test_what_would_be_garbled_is_refused_with_the_cause(data, charset, cause):
-    with pytest.raises(NotText, match=cause) as refused:
+    with pytest.raises(NotText, match=cause):
         decode(data, charset)
-    assert refused.value.binary == (cause == "binary")
 
 
 def test_the_charset_of_a_content_type():

@@ -39,9 +39,16 @@ def test_a_settings_file_from_windows(name):
 
 
 @pytest.mark.parametrize("end", ["\r\n", "\r"])
-@pytest.mark.parametrize("encoding", ENCODINGS)
-def test_settings_in_any_encoding(save, encoding, end):
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_settings_as_editors_save_them(save, encoding, end):
     assert settings(save(f'# Büro{end}name = "Küche\u00a01"{end}', encoding)).name == "Küche\u00a01"
+
+
+def test_only_a_comment_may_be_in_a_code_page(save):
+    assert settings(save('# pełny\nname = "a"', "cp1250")).name == "a"
+    for encoding in ("cp1250", "utf-16-le", "utf-32"):
+        with pytest.raises(ConfigError, match="as UTF-8"):
+            settings(save('name = "pełny"', encoding))
 
 
 @pytest.mark.parametrize("encoding", ENCODINGS)

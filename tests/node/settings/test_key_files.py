@@ -150,7 +150,7 @@ def test_the_error_for_a_bad_key_file_says_how_to_fix_it(tmp_path: Path) -> None
     path = key_file(tmp_path, "")
     assert refusal(path) == f"{path}: no key found; to make one, type: dayfly keygen"
     assert f"{path}: line 2: a key begins with" in refusal(key_file(tmp_path, f"{ONE.line}\n{ONE.line[1:]}"))
-    assert "is binary data" in refusal(key_file(tmp_path, b"\x89PNG\0" + ONE.line.encode()))
+    assert "a key begins with" in refusal(key_file(tmp_path, b"\x89PNG\0" + ONE.line.encode()))
     full = f"{ONE.line}\n#".ljust(CLUSTER_KEY_FILE_BYTES_MAX, "x")
     assert read_cluster_key_file(key_file(tmp_path, full)) == (ONE,)
     assert "is not a key file" in refusal(key_file(tmp_path, full + "x"))

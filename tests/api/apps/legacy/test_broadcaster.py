@@ -54,7 +54,7 @@ async def test_a_listener_gets_what_is_posted_from_now_on_or_from_since_on() -> 
 @pytest.mark.parametrize(
     ("message", "code", "reason"),
     [
-        (frame(b"\x00\xfe", 2), 1007, "is binary data"),
+        (frame(b"\x00\xfe", 2), 1007, "is not UTF-8"),
         (frame(b"a" * 60_000, 1, fin=False) + frame(b"a" * 60_000, 0), 1009, "too-large"),
     ],
 )

@@ -168,6 +168,7 @@ CONVERSATIONS = {
     "json priority word": posts_json(message="a", priority="high"),
     "form": posts("Content-Type: multipart/form-data; boundary=B", body=_FORM),
     "latin-1": posts(body="Säkerhetskopia klar".encode("latin-1")),
+    "damaged word": posts("Title: =?UTF-8?B?!?= x"),
     "repeated tags": posts("Tags: a", "Tags: b"),
     "upper-case query": posts(path="/TOPIC?Title=a"),
     "trailing slash": posts(path="/TOPIC/"),

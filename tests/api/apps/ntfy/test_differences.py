@@ -27,9 +27,10 @@ EXPLAINS = {
     "JSON with `text` instead of `message`": ["json text: *.message: 'triggered' -> 'a'"],
     "JSON with a word as `priority`": ["json priority word: 40024 -> 200"],
     "a text that is not UTF-8": [
-        "latin-1: *.attachment.*: * -> absent",
-        "latin-1: *.message: * -> 'Säkerhetskopia klar'",
+        "latin-1: *.attachment.type: 'text/plain; charset=iso-8859-1' -> 'text/plain'",
+        "*.warning: absent -> 'the body became an attachment, *",
     ],
+    "an encoded word with invalid base64": ["damaged word: *.title: '=?UTF-8?B?!?= x' -> 'x'"],
     "a text of 4,096 bytes or more": [
         "long text: *.attachment.*: * -> absent",
         "long text: *.message: * -> 'xxx*",
@@ -52,7 +53,7 @@ EXPLAINS = {
         "up largest: 1.events.0.message: *",
         "up largest: 1.events.0.encoding: 'base64' -> absent",
     ],
-    "the link of an attachment": ["file *.url: 'http://HOST/file/ID0.*' -> 'http://HOST/file/c*/ID0.*'"],
+    "the link of an attachment": ["*.url: 'http://HOST/file/ID0.*' -> 'http://HOST/file/c*/ID0.*'"],
     "the `type` of an HTML attachment": [
         "file of html: *.attachment.type: 'text/html; charset=utf-8' -> 'text/html'"
     ],

@@ -28,7 +28,8 @@ async def test_a_message_arrives_as_it_was_meant(cases):
         answers = [await send(node, case) for case in cases]
         got = [(case, shown(answer.body, case.wanted)) for case, answer in zip(cases, answers, strict=True)]
         assert [(case, fields) for case, fields in got if fields != case.wanted] == []
-        assert events(await ask(node, "GET", "/t/json?poll=1")) == [json.loads(a.body) for a in answers]
+        sent = [{k: v for k, v in json.loads(a.body).items() if k != "warning"} for a in answers]
+        assert events(await ask(node, "GET", "/t/json?poll=1")) == sent
 
 
 @pytest.mark.heavy
@@ -76,9 +77,10 @@ async def test_filters_are_decoded_like_messages():
     async with live() as node:
         for title in ("other", "T%C3%BCr"):
             await ask(node, "POST", f"/t?title={title}")
-        for sent in ("title=T%FCr", "Title=T%C3%BCr"):
+        for sent in ("title=T%C3%BCr", "Title=T%C3%BCr"):
             assert [m["title"] for m in events(await ask(node, "GET", f"/t/json?poll=1&{sent}"))] == ["Tür"]
             assert (await (await node.websocket(f"/t/ws?poll=1&{sent}")).json())["title"] == "Tür"
+        assert (await ask(node, "GET", "/t/json?poll=1&title=T%FCr")).status == 400
 
 
 async def test_since_takes_durations_as_go_writes_them():

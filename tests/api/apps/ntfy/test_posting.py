@@ -161,10 +161,10 @@ def test_a_message_must_be_a_text_and_a_push_small(
     [
         ("plain", "plain"),
         ("Grüße".encode().decode("latin-1"), "Grüße"),  # as UTF-8
-        ("Grüße", "Grüße"),  # as Latin-1
+        ("Grüße", "Gr\ufffd\ufffde"),  # as Latin-1
         ("=?UTF-8?B?8J+YgA==?= ok", "😀 ok"),
         ("=?UTF-8?Q?Gr=C3=BC=C3=9Fe?=", "Grüße"),
-        ("=?nonsense?B?8J+YgA==?=", "=?nonsense?B?8J+YgA==?="),
+        ("=?nonsense?B?8J+YgA==?=", "😀"),
         ("1 =? 2", "1 =? 2"),
     ],
 )
