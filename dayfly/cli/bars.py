@@ -11,9 +11,10 @@ from rich.progress_bar import ProgressBar
 from rich.table import Column, Table
 from rich.text import Text
 
-from dayfly.cli.table import byte_size, time_span
+from dayfly.cli.table import byte_size
 from dayfly.client import CopyView, FileProgress
 from dayfly.client.transfer import OnFileProgress
+from node.inputs.duration import time_span
 from node.inputs.names import plain
 
 _DRAW_S = 0.1

@@ -11,11 +11,12 @@ import msgspec
 
 from dayfly.cli.clock import now_ms
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
-from dayfly.cli.table import print_table, time_span, wrapped
+from dayfly.cli.table import print_table, wrapped
 from dayfly.client import Client, NodeRefused, VideoView
 from dayfly.client.request import RESPONSE_TIMEOUT_S
 from dayfly.client.transport import Repeat, Request
 from node.http_client.media_types import JSON
+from node.inputs.duration import time_span
 from node.inputs.names import plain
 from node.process.terminal import EXIT_REFUSED, EXIT_USAGE, end, shown_json
 from node.schema.media import JOB_STATES, JobsView

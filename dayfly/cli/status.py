@@ -11,7 +11,7 @@ from dayfly.cli.clock import now_ms
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
 from dayfly.cli.series.as_commands import define_line
 from dayfly.cli.series.detail import is_fine, print_check
-from dayfly.cli.table import fitted, noted_table_lines, time_span
+from dayfly.cli.table import fitted, noted_table_lines
 from dayfly.client import (
     BadOption,
     CheckStatus,
@@ -23,6 +23,7 @@ from dayfly.client import (
 )
 from dayfly.client.checks import CheckRequests
 from node.apps.alerts.status.summary import Condition, summarize
+from node.inputs.duration import ago_text, time_span
 from node.process.terminal import EXIT_REFUSED, end, shown_json, tell
 from node.schema.status import CheckDetail
 
@@ -143,7 +144,7 @@ def _print(found: Status, at_ms: int) -> None:
 
 def _check(check: CheckStatus, at_ms: int, width: int) -> list[str]:
     note = _pause(check.paused_until, at_ms) or check.text.removeprefix(f"{check.name} ")
-    reported = _ago(check.last_report, at_ms) if check.results else "never"
+    reported = ago_text(check.last_report, at_ms) if check.results else "never"
     schedule = check.schedule
     if width < _WHOLE_SCHEDULE_COLUMNS:
         schedule = schedule.partition(" (")[0]
@@ -163,11 +164,7 @@ def _destination(each: DestinationStatus, at_ms: int) -> list[str]:
         notes.append(f"{each.waiting} waiting")
     if each.state != "up" and each.last_error:
         notes.append(each.last_error)
-    return [each.name, each.state, _ago(each.last_success, at_ms), ": ".join(notes)]
-
-
-def _ago(time_ms: int | None, at_ms: int) -> str:
-    return "-" if time_ms is None else f"{time_span(at_ms - time_ms)} ago"
+    return [each.name, each.state, ago_text(each.last_success, at_ms), ": ".join(notes)]
 
 
 def _pause(until_ms: int | None, at_ms: int) -> str:

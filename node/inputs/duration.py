@@ -1,4 +1,7 @@
-"""Durations: a number of seconds, or terms as Go and ntfy write them: `1.5h`, `1h30m`, `20 min`, `2 days`."""
+"""Read durations, and put them into words.
+
+A duration is a number of seconds, or terms as Go and ntfy write them: `1.5h`, `1h30m`, `20 min`, `2 days`.
+"""
 
 import math
 import re
@@ -75,3 +78,28 @@ def rough_duration_text(ms: int) -> str:
     if minutes < 120:
         return f"{minutes} min"
     return f"{hours} h" if hours < 48 else f"{hours // 24} days"
+
+
+def exact_duration_text(ms: int) -> str:
+    """Return a duration in the largest unit that needs no rounding, such as 90 min."""
+    seconds = ms // 1000
+    if seconds >= 2 * 86_400 and seconds % 86_400 == 0:
+        return f"{seconds // 86_400} days"
+    units = ((3600, "h"), (60, "min"), (1, "s"))
+    return next(f"{seconds // size} {unit}" for size, unit in units if seconds % size == 0)
+
+
+def time_span(ms: int) -> str:
+    """Round to the largest unit: `3d`, `47h`, `5m`, `12s`."""
+    seconds = round(max(ms, 0) / 1000)
+    minutes = round(seconds / 60)
+    if seconds < 60:
+        return f"{seconds}s"
+    if round(minutes / 60) >= 48:
+        return f"{round(minutes / 1440)}d"
+    return f"{minutes}m" if minutes < 60 else f"{round(minutes / 60)}h"
+
+
+def ago_text(time_ms: int | None, now_ms: int) -> str:
+    """Return the age of a time, such as `5m ago`, or `-` if there is none."""
+    return "-" if time_ms is None else f"{time_span(now_ms - time_ms)} ago"

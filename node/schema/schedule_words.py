@@ -2,6 +2,8 @@
 
 from typing import Protocol
 
+from node.inputs.duration import exact_duration_text
+
 
 class HasSchedule(Protocol):
     """A node's `Schedule`, or the `Check` that a client gets."""
@@ -21,8 +23,9 @@ class HasSchedule(Protocol):
 
 def schedule_text(schedule: HasSchedule) -> str:
     if not schedule.cron:
-        return f"every {_span_text(schedule.within_ms)}"
-    return f"{_cron_text(schedule.cron)} ({schedule.tz or 'UTC'}), {_span_text(schedule.grace_ms)} grace"
+        return f"every {exact_duration_text(schedule.within_ms)}"
+    grace = exact_duration_text(schedule.grace_ms)
+    return f"{_cron_text(schedule.cron)} ({schedule.tz or 'UTC'}), {grace} grace"
 
 
 def _cron_text(cron: str) -> str:
@@ -36,12 +39,3 @@ def _cron_text(cron: str) -> str:
             return macro.lower().removeprefix("@").replace("midnight", "daily")
         case _:
             return f"cron {cron}"
-
-
-def _span_text(ms: int) -> str:
-    """Return the span in the largest unit that needs no rounding."""
-    seconds = ms // 1000
-    if seconds >= 2 * 86_400 and seconds % 86_400 == 0:
-        return f"{seconds // 86_400} days"
-    units = ((3600, "h"), (60, "min"), (1, "s"))
-    return next(f"{seconds // size} {unit}" for size, unit in units if seconds % size == 0)

@@ -7,8 +7,8 @@ import click
 from msgspec.structs import replace
 
 from dayfly.cli.series.as_commands import define_line
-from dayfly.cli.table import fitted, lines_by_row, time_span
-from node.inputs.duration import DAY_S, duration_text
+from dayfly.cli.table import fitted, lines_by_row
+from node.inputs.duration import DAY_S, ago_text, duration_text, time_span
 from node.inputs.run import RUNS_MAX, sender_of
 from node.schema.results import Run
 from node.schema.status import CheckDetail, CheckStatus, LatePeriod, OpenRun
@@ -162,4 +162,4 @@ def _date(time_ms: int, now_ms: int) -> str:
 def _moment(time_ms: int, now_ms: int) -> str:
     if time_ms > now_ms:
         return f"{_date(time_ms, now_ms)} (in {time_span(time_ms - now_ms)})"
-    return f"{_date(time_ms, now_ms)} ({time_span(now_ms - time_ms)} ago)"
+    return f"{_date(time_ms, now_ms)} ({ago_text(time_ms, now_ms)})"

@@ -7,10 +7,10 @@ import click
 import msgspec
 
 from dayfly.cli.options import wants_json
-from dayfly.cli.table import print_table, time_span, wrapped
+from dayfly.cli.table import print_table, wrapped
 from dayfly.client import Pause, Plan, Series
 from dayfly.client.series import has_failed
-from node.inputs.duration import DAY_S, duration_s
+from node.inputs.duration import DAY_S, ago_text, duration_s, time_span
 from node.process.terminal import shown_json, tell
 from node.schema.schedule_words import schedule_text
 from validator.series import FAILED_TAG, tags_in
@@ -85,7 +85,7 @@ def _cells(row: Series, now_ms: int) -> tuple[str, str, str, str]:
         text = check.fault
     elif check.state == "failed" and row.newest and FAILED_TAG in tags_in(row.newest.attributes):
         text += "; " + row.newest.raw.partition("\n")[0].removeprefix(f"{row.name} failed: ")
-    last = f"{time_span(now_ms - check.last_report)} ago" if check.results else "never"
+    last = ago_text(check.last_report, now_ms) if check.results else "never"
     return check.state, when, last, text
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from dayfly.cli.table import time_span
+from node.inputs.duration import time_span
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import COMMAND, ENVIRONMENT, answering, dayfly, on_terminal
 from tests.dayfly.terminals import in_terminal
