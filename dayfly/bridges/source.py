@@ -76,5 +76,5 @@ def _post(client: Client, records: Mapping[int, NewRecord], done: dict[int, Line
     done |= {number: each for number, each in zip(records, receipts, strict=True) if each.status < 500}
     for receipt in receipts:
         if receipt.status >= 500:
-            client.transport.health.failed(response.address)  # The status of the batch was 200.
+            client.transport.health.failed(response.address)  # The transport does not read the receipts.
             raise NodeRefused(receipt.status, receipt.code, receipt.detail)

@@ -26,6 +26,7 @@ from dayfly.client.http.patient_socket import PatientSocket
 from dayfly.client.http.policy import Patience, is_node_unwell
 from dayfly.client.http.pool import Connection, ConnectionPool
 from dayfly.client.request import (
+    HEALTH_HEADER,
     NodeAddress,
     NodeResponse,
     NodeSilent,
@@ -37,6 +38,7 @@ from dayfly.client.request import (
 )
 from node.http_client.advice import TIMEOUT_ADVICE
 from node.http_client.errors import NodeRefused, NodeUnreachable
+from node.http_client.media_types import JSON, NDJSON
 
 # A body up to this size is sent in one write with the head.
 _JOIN_BYTES_MAX = 32 * 1024
@@ -80,6 +82,14 @@ class Request(msgspec.Struct, frozen=True):
     check: Callable[[NodeResponse], None] | None = None
     wait_s: float = 0.0
     work_s: float = 0.0
+
+
+def _has_receipts(request: Request, response: http.client.HTTPResponse) -> bool:
+    """Return whether a node has answered each item of a batch. Its status is then that of the worst one."""
+    kind = response.headers.get("content-type")
+    if request.path.startswith("/v1/file-batches"):
+        return kind == JSON and HEALTH_HEADER in response.headers  # A proxy's error may be JSON too.
+    return kind == NDJSON
 
 
 class NodeLost(NodeSilent):
@@ -269,7 +279,8 @@ class Exchange(msgspec.Struct, kw_only=True):
         self._response = response
         self.trouble = trouble_in(response)
         self.incomplete = response.headers.get("dayfly-incomplete", "")
-        refusal = refusal_of(self.address, response) if response.status >= 400 else None
+        is_refused = response.status >= 400 and not _has_receipts(request, response)
+        refusal = refusal_of(self.address, response) if is_refused else None
         self._may_keep = may_keep
         if refusal is not None:
             raise refusal
