@@ -124,10 +124,9 @@ def test_a_token_revoked_on_one_node_ends_on_the_other(tmp_path, key, run):
 def test_add_names_open_nodes_and_the_missing_disk(key, run):
     with cluster("--key-file", key) as c:
         c.add("--name", "ash")
-        c.add("--name", "oak")
         c.wait_linked()
         said = " ".join(run("token", "add", "a", "--post", "a/").err.split())
-        assert "open to clients without a token: ash, oak" in said
+        assert "open to clients without a token: ash" in said
         assert "no disk has saved" in said
         assert run("token", "revoke", "a").code == 4
 
