@@ -9,7 +9,7 @@ import msgspec
 from dayfly.client.client import Client
 from dayfly.client.request import RESPONSE_TIMEOUT_S
 from dayfly.client.transfer import BLOCK_BYTES, STALL_S, FileTransfer
-from node.http_client.errors import NodeUnreachable
+from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.media_types import JSON
 from node.schema.folders import IndexReceipt, RetractedIndexes
 from validator.folder_index import INDEX_BYTES_MAX, FolderIndex, FolderView, parse_view
@@ -23,8 +23,8 @@ def put_index(
     ttl: str | None = None,
     wait: Literal["all"] | int = 1,
     wait_s: float | None = None,
-) -> IndexReceipt:
-    """Store the index durably.
+) -> IndexReceipt | None:
+    """Store the index durably. Return None if the node keeps none, as with `--validator ed25519`.
 
     `ttl` is that of the files. Unless `wait` is 1, the receipt says how many nodes have the index.
     """
@@ -40,7 +40,12 @@ def put_index(
         with transfer.ask("PUT", f"{_path(prefix)}?{urlencode(query)}", [body], headers) as response:
             return response.decode(IndexReceipt)
 
-    return transfer.retry(attempt)
+    try:
+        return transfer.retry(attempt)
+    except NodeRefused as refused:
+        if refused.code != "not-found" or refused.subcode == "no-route":
+            raise
+        return None
 
 
 def read_folder(client: Client, prefix: str) -> FolderView:
