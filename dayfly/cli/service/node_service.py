@@ -38,7 +38,10 @@ def service_of(name: str, description: str, arguments: tuple[str, ...]) -> Servi
 
 
 def service_settings(flags: Mapping[str, Sequence[str]], file: Path | None) -> dict[str, list[SettingText]]:
-    """Like `gather`, with a data directory by default. Moves to the file's folder, for relative paths."""
+    """Like `gather`, with a data directory by default.
+
+    Moves to the file's folder, so that nothing depends on where the service manager starts the node.
+    """
     file = file or usual_file()
     gathered = gather(flags, os.environ, file)
     if file is not None:

@@ -13,16 +13,7 @@ from tests.sim.world import Violation
 STEP_S = 5
 SCHEDULES = {"jobs/a": every(12, 20), "jobs/b": every(27), "sensor": every(17, 25, values=True)}
 PAUSES_S = (14, 34, 59, 100_004)
-ACTIONS = {
-    "wait": 30,
-    "report": 12,
-    "fail": 1,
-    "pause": 1.5,
-    "resume": 1.5,
-    "retract": 0.7,
-    "delete": 1,
-    "set": 3,
-}
+ACTIONS = {"wait": 30, "report": 12, "fail": 1, "pause": 1.5, "resume": 1.5, "retract": 0.7, "delete": 1}
 
 # The clients' last step falls on the end of the faults, and a blackout may follow. A simulated disk saves at
 # once, so without this pause it would have a value but not its report, which the next tick stores.
@@ -88,9 +79,9 @@ class Run(seeds.Run):
             cluster.measure(host, name, schedule) if schedule.values else cluster.ping(host, name)
         elif action == "fail":
             cluster.ping(host, name, "exit 1")
-        elif action == "delete":
+        elif action == "delete" and schedule.values:
             cluster.set(host, name, ends="delete")
-        elif action == "set" and not schedule.values:
+        elif action == "delete":  # To the other checks, a value means as little.
             cluster.set(host, name)
         elif action == "pause" and is_first:
             cluster.hold(host, rng.choice((name, "jobs/")), rng.choice(PAUSES_S))
