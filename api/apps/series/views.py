@@ -55,8 +55,8 @@ class CheckView(msgspec.Struct, frozen=True):
 
 
 class ScheduledView(PlanView, frozen=True, omit_defaults=True):
-    """The answer to a scheduled message. `warning` says why it may be lost or go unheard, or that it has
-    ended a check. If the client waited for other nodes, `reach` says how many hold the plan. Only the answer
+    """The answer to a scheduled message. `warning` says why it may be lost or go unheard.
+    If the client waited for other nodes, `reach` says how many hold the plan. Only the answer
     to a report has `check`."""
 
     name: str
