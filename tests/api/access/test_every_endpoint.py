@@ -130,7 +130,7 @@ ROWS = (
     # Posting. A small POST takes the fast path, unless it has a header that only Quart reads.
     Row("post", "POST /v1/records", 201, record("in/a"), (JSON,)),
     Row("post", "POST /v1/records?wait=1", 201, record("in/b"), (JSON,)),
-    Row("post", "POST /v1/records", 200, record("in/c"), (NDJSON,), elsewhere=200),
+    Row("post", "POST /v1/records", 200, record("in/c"), (NDJSON,)),
     Row("post", "POST /v1/records", 201, b"x", elsewhere=201),
     Row("post", "PUT /v1/records/in/d", 201, b"x"),
     Row("post", "POST /postNewData", 200, record("in/e"), (JSON,)),
@@ -141,7 +141,7 @@ ROWS = (
     *(Row("post", f"{method} /v1/ping/in/job") for method in ("GET", "PUT", "PATCH", "DELETE")),
     Row("post", "PUT /v1/files/in/g", 201, b"x"),
     Row("post", "PUT /v1/files/in/h?version=1", 201, b"x"),
-    Row("post", "POST /v1/file-batches", 200, BATCH, elsewhere=200),  # the refusal is in the file's row
+    Row("post", "POST /v1/file-batches", 200, BATCH),
     Row("post", "POST /v1/files?id=in/i", 201, form("a"), (FORM,)),
     Row("post", "POST /v1/files", 201, form("a", "b"), (FORM,), elsewhere=201),
     *(Row("post", f"POST {path}", 200, form("a"), (FORM,), 200) for path in ("/upload", "/broadcast")),

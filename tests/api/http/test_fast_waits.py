@@ -110,7 +110,7 @@ async def test_the_answers_equal_those_of_quart(monkeypatch):
         assert len(slow_requests) == (0 if fast else len(answers))
         outcomes.append([comparable(answer) for answer in answers])
     assert outcomes[0] == outcomes[1]
-    assert [status for status, _, _ in outcomes[0]] == [201, 202, 200, 409, 403, 400, 400, 401, 401]
+    assert [status for status, _, _ in outcomes[0]] == [201, 202, 400, 409, 403, 400, 400, 401, 401]
 
 
 async def test_records_and_their_questions_share_writes(monkeypatch):

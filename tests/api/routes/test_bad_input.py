@@ -185,7 +185,7 @@ def check(answer: Answer, route: str, case: Case) -> None:
         return
     said = answer.json()
     if route == "line":
-        assert answer.status == 200
+        assert answer.status == (said["status"] if code else 200)
     else:
         assert answer.status == said["status"]
         assert answer.headers["content-type"] == f"application/{'problem+' if code else ''}json"

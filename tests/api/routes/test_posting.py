@@ -50,14 +50,14 @@ async def test_short_lines_do_not_let_long_ones_share_a_slice():
 
 @pytest.mark.parametrize("fast", [True, False])
 async def test_refused_lines_are_logged_once_a_minute_for_each_code_and_without_a_token(fast):
-    """A log shipper reads only the status of a batch."""
+    """A log shipper does not show the receipts of a batch."""
     async with site(fast=fast) as it:
         token = it.token("shipper", post=("logs/",))
         posts = [{"raw": "good"}, {"message": "x"}, {"raw": 1}, {"raw": "x", "id": token}]
         batch = msgspec.json.Encoder().encode_lines(posts).decode()
         with capture_logs() as lines:
             for _ in range(2):
-                assert await it.status(token, "POST /v1/records", batch, f"Content-Type: {NDJSON}") == 200
+                assert await it.status(token, "POST /v1/records", batch, f"Content-Type: {NDJSON}") == 403
             it.access.note_refused_line("bad-json", "again", "::1", trio.current_time() + LOG_EVERY_S)
     logged = [line for line in lines if line["event"] == "refused a line of a batch"]
     forbidden, bad_json, later = logged

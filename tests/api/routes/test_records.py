@@ -158,7 +158,7 @@ def test_a_batch_gets_one_result_a_line_in_its_order(node: NodeProcess) -> None:
     ]
     body = "\n\n".join(line for line, _, _ in lines) + "\n"
     answer = node.ask("POST", "/v1/records", body.encode(), content_type=NDJSON)
-    assert (answer.status, answer.headers["content-type"]) == (200, NDJSON)
+    assert (answer.status, answer.headers["content-type"]) == (413, NDJSON)
     assert answer.body.endswith(b"\n")
     results = [json.loads(line) for line in answer.body.splitlines()]
     assert [(r["status"], r.get("code", "")) for r in results] == [(s, c) for _, s, c in lines]

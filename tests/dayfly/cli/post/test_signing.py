@@ -86,7 +86,7 @@ def test_what_nobody_signed_is_refused_with_the_way_out(signed_only: NodeProcess
         signed_only.ask("POST", "/v1/records", '{"raw":"hi"}\n', content_type="application/x-ndjson"),
     ]
     said = [answer.json() for answer in answers]
-    assert [a.status for a in answers] == [400, 400, 200]
+    assert [a.status for a in answers] == [400] * 3
     assert [s["code"] for s in said] == ["unsigned"] * 3
     assert all("dayfly post --sign KEYFILE" in s["detail"] for s in said)
     body = json.dumps({"id": "a", "raw": "hi", "signature": ""})
