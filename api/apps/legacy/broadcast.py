@@ -107,7 +107,7 @@ class Broadcast:
                     await self._take(files, part)
 
     async def _take(self, files: FormFiles, part: FormFile) -> None:
-        form, posted = files.form, posted_file(None, *part, files.form.fields)
+        form, posted = files.form, posted_file(None, *part, files.fields_so_far())
         posted = self._receiver.permitted(posted)
         is_signed = posted.signature is not None  # only the whole file shows whether it may go anywhere
         if posted.id is None and not is_signed:  # a bucket needs the id first

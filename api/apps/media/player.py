@@ -30,7 +30,11 @@ def make_blueprint(node: Node) -> Blueprint:
 
     @routes.get("/play/<any_id:id>")
     @needs(Need.PUBLIC)
-    @operation(ResponseDoc(200, "The page.", {"text/html": TEXT}), NOT_MODIFIED, parameters=(_ANY_ID, EXACT))
+    @operation(
+        ResponseDoc(200, "The page.", {"text/html": TEXT}),
+        NOT_MODIFIED,
+        parameters=(_ANY_ID, EXACT._replace(schema=TEXT)),
+    )
     async def play(id: str) -> Response:
         """Open a page that plays a video.
 

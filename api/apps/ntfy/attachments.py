@@ -79,8 +79,11 @@ class Attachments:
         if node.files.replica_map.expected() < 2:
             return True
         timeout_s = min(HANDOFF_S + HANDOFF_S_PER_MIB * file.manifest.size / 2**20, COPY_S_MAX)
+        return await self.has_copies(file, Wait(2, timeout_s if node.cluster.has_healthy_peer else 0))
+
+    async def has_copies(self, file: File, wait: Wait) -> bool:
+        """Wait for other nodes, and return whether as many have the file as `wait` asks for."""
         try:
-            wait = Wait(2, timeout_s if node.cluster.has_healthy_peer else 0)
             return (await self._receiver.wait_for_nodes(file, wait))[1]
         except Problem:  # too many wait already, but the message is out
             return False
