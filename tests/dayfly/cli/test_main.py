@@ -183,7 +183,7 @@ def test_print_config_is_a_file_that_gives_the_same_again(tmp_path: Path) -> Non
     second = dayfly("up", "--print-config", cwd=tmp_path)
     values = [re.sub(r" +# \S+$", "", line) for line in first.out.splitlines()]
     assert [re.sub(r" +# \S+$", "", line) for line in second.out.splitlines()] == values
-    assert 'join = ["a:1", "b:2"]' in values
+    assert {'join = ["a:1", "b:2"]', 'http = ":9000"', 'peer = ":0"'} <= {*values}
     assert {line.rsplit("# ")[-1] for line in second.out.splitlines()} <= {"dayfly.toml", "default"}
 
 
