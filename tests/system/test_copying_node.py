@@ -101,7 +101,7 @@ def test_the_client_lists_elsewhere_and_watches_here(pair):
 
 def test_a_restarted_node_knows_what_has_happened_meanwhile(tmp_path):
     address = f"127.0.0.1:{free_port()}"
-    with cluster() as c, ThreadPoolExecutor(6) as pool:
+    with cluster() as c, ThreadPoolExecutor(7) as pool:
         # However busy the machine is, the copy ends within the holds.
         c.constants = dict.fromkeys(NO_HOLDS, 60)
         a = c.add("--peer", address, multicast=False).wait_ready()
@@ -119,6 +119,7 @@ def test_a_restarted_node_knows_what_has_happened_meanwhile(tmp_path):
             pool.submit(b.ask, "GET", "/v1/series/home/door"),
             pool.submit(b.ask, "GET", "/alerts/raw?poll=1"),
             pool.submit(b.ask, "POST", "/listAllRecentData"),
+            pool.submit(b.ask, "POST", "/v1/jobs", '{"resource_id": "7", "file_path": "none.mp4"}'),
             pool.submit(b.ask, "POST", "/postNewData", old_post("order-7", "refunded")),
             pool.submit(b.ask, "PUT", "/v1/records/order-7", "refunded"),
             pool.submit(b.ask, "POST", "/v1/records", line, content_type="application/x-ndjson"),
@@ -128,8 +129,9 @@ def test_a_restarted_node_knows_what_has_happened_meanwhile(tmp_path):
             201
         ] * 2
         a.signal(signal.SIGCONT)
-        value, poll, listing, *posts, batch = (each.result() for each in asked)
+        value, poll, listing, job, *posts, batch = (each.result() for each in asked)
         assert (value.json()["raw"], poll.body) == ("locked", b"disk full\n")
+        assert job.json()["code"] == "not-found"
         assert "paid" in [record["raw"] for record in listing.json()["data_list"]]
         assert [*(post.status for post in posts), batch.json()["status"]] == [409] * 3
 
