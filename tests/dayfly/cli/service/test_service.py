@@ -105,8 +105,8 @@ class User:
         self.settings.chmod(0o600)
 
     def command(self, *arguments):
-        program = f"from node import system, __main__; system.service_manager = lambda: {self.manager!r}"
-        return [sys.executable, "-c", f"{program}; __main__.main()", *arguments]
+        program = f"from node import system; system.service_manager = lambda: {self.manager!r}"
+        return [sys.executable, "-c", f"{program}; from dayfly.__main__ import main; main()", *arguments]
 
     def run(self, *arguments, **environment):
         command, variables = self.command(*arguments), self.environment | environment
@@ -222,6 +222,8 @@ def test_a_service_that_cannot_work_is_not_installed(user):
 
     assert f"Set lan in {user.settings}" in refusal(2, "--lan")
     assert "move DAYFLY_KEY into" in refusal(2, DAYFLY_KEY="s3cret")
+    user.configure("private = true")
+    assert "open = true" in refusal(2)
     user.configure('key_file = "missing.key"')
     assert "dayfly keygen" in refusal(2)
     with socket.create_server(("127.0.0.1", 0)) as taken:
