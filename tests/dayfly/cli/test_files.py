@@ -150,7 +150,7 @@ def test_the_commands_are_killed_at_ten_random_moments(tmp_path: Path) -> None:
 @pytest.mark.heavy
 def test_a_user_without_a_home_folder_can_send(tmp_path: Path, node: NodeProcess) -> None:
     """A user id without a passwd entry is common in containers."""
-    program = "import pwd, runpy; pwd.getpwuid = {}.__getitem__; runpy.run_module('node', None, '__main__')"
+    program = "import pwd, runpy; pwd.getpwuid = {}.__getitem__; runpy.run_module('dayfly', None, '__main__')"
     environment = {k: v for k, v in ENVIRONMENT.items() if k != "HOME" and not k.startswith("XDG_")}
     send = [sys.executable, "-c", program, "send", "--name", "homeless.txt", "--node", node.url]
     done = subprocess.run(send, input=b"hi", cwd=tmp_path, env=environment, capture_output=True, timeout=60)
