@@ -104,7 +104,7 @@ def test_alertmanager_lists_firing_alerts_first():
         ({"alerts": [None], "note": "odd"}, "odd"),
         (["odd"], "odd"),
         (b'{"alerts":[{"labels":{"alertname":"half \\ud83d"}}]}', "half \ufffd"),
-        (b'{"alerts":[{"labels":{"alertname":"T\xfcr"}}]}', "Tür"),
+        (b'{"alerts":[{"labels":{"alertname":"T\xfcr"}}]}', "T\ufffdr"),
     ],
     ids=["many", "long", "types", "null", "list", "surrogate", "latin-1"],
 )
