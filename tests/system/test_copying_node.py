@@ -94,7 +94,7 @@ def test_the_client_lists_elsewhere_and_watches_here(pair):
     with pytest.raises(NodeRefused, match="still copying"):
         list(Client(node.url, timeout_s=1).list())
     assert Client(node.url, peer.url).newest("home/door").raw == "open"
-    with Client(node.url).watch("watched/") as watch:
+    with Client(node.url).watch(prefix="watched/") as watch:
         node.post("news", "watched/1")
         assert next(watch).raw == "news"
 
