@@ -8,7 +8,7 @@ from tests.sim.later.promises import LATEST_S, REACHED_S
 
 FAULTS_S = 200.0
 SKEWS_MS = (0, 300, 5_000, 20_000)
-WITHIN_S = {"checks/a": 12, "checks/b": 30, "c": 70}
+WITHIN_S = {"checks/a": 12, "later/a": 12, "checks/b": 30, "c": 70}
 
 
 class Run:
@@ -52,8 +52,11 @@ class Run:
         rng, cluster, within_s = self.rng, self.cluster, WITHIN_S[name]
         if hosts := [host for host in self.world.living() if not host.paused]:
             host, draw = rng.choice(hosts), rng.random()
+            is_check = name.startswith("checks/")
             if draw < 0.85:
-                cluster.expect(host, name, within_s, rng.choice(("", "back")))
+                cluster.expect(host, name, within_s, "back" if is_check else "")
+            elif is_check:  # Only a cancel ends a report. `tests.sim.lasting` posts values under checks.
+                cluster.cancel(host, name)
             elif draw < 0.9:
                 cluster.set(host, name)
             elif draw < 0.95:
