@@ -8,15 +8,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from cluster.engine.readiness import Readiness
 from dayfly import Client, NodeRefused
 from tests.dayfly.commands import dayfly
-from tests.processes import cluster, free_port, wait_until
+from tests.processes import cluster, free_port
+from tests.system.copying import NO_HOLDS, copying_pair
 from tests.system.durable import wait_answers
 
 pytestmark = pytest.mark.heavy
 
-NO_HOLDS = {"api.routes.catching_up.HOLD_S": 0, "api.routes.catching_up.READ_HOLD_S": 0}
 COMPLETE_READS = (
     *("/listAllRecentData?", "/v1/records?", "/v1/records?since=1h&", "/v1/records?before=now&"),
     *(
@@ -36,25 +35,10 @@ def old_post(id, raw):
     return json.dumps({"id": id, "raw": raw, "signature": hashlib.md5(raw.encode()).hexdigest()})
 
 
-def never_ready():
-    Readiness.tick = lambda self, now: []
-
-
 @pytest.fixture(scope="module")
 def pair():
-    """A ready node, and a linked one whose copy never ends."""
-    with cluster() as c:
-        peer = c.add(multicast=False).wait_ready()
-        peer.ask("PUT", "/v1/series/home/door", "open")
-        peer.ask("PUT", "/v1/files/held.txt", "bytes")
-        peer.ask("POST", "/alerts", "disk full")
-        c.constants = NO_HOLDS
-        node = c.add("--join", peer.get("/v1/node")["peer"], multicast=False)
-        node.kill()
-        node.prepare = never_ready
-        wait_answers(node.start())
-        wait_until(lambda: node.records == peer.records, "the records have arrived")
-        yield peer, node
+    with copying_pair() as nodes:
+        yield nodes
 
 
 @pytest.mark.parametrize("target", COMPLETE_READS)
