@@ -7,7 +7,7 @@ const EVERY_MS = 1000;
 const APART_MS = 300;
 const TIMEOUT_MS = 5000;
 /** A proxy answers with these when its node is gone. The node's own errors have a `detail`. */
-const GATEWAY = [502, 503, 504];
+export const GATEWAY = [502, 503, 504, 521, 522, 523, 524, 525, 526, 530];
 const CAUSES = {
   401: "the node wants a login",
   403: "this login may not read the status",

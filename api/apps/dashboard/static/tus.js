@@ -1,6 +1,7 @@
 // Uploads one file with tus 1.0. During a break the upload waits, and then continues where it stopped.
 
 import { UNREADABLE } from "./picked.js";
+import { GATEWAY } from "./poll.js";
 import { PAGE, logIn, may, send, session } from "./session.js";
 
 const TUS = { "tus-resumable": "1.0.0" };
@@ -12,7 +13,7 @@ const RETRY_MS = 1000;
 const SILENCE_MS = 75_000;
 /** No slice grows once it takes this long, so the next one still ends well within SILENCE_MS. */
 const SLICE_MS_MAX = SILENCE_MS / 5;
-const WAIT_STATUSES = [408, 429, 502, 503, 504];
+const WAIT_STATUSES = [408, 429, ...GATEWAY];
 
 /** The largest slice. It shrinks if a proxy refuses one, as nginx does above 1 MiB by default. */
 let sizeMax = SLICE_BYTES.most;
