@@ -10,6 +10,7 @@ import ssl
 import sys
 from collections import Counter
 from contextlib import contextmanager, suppress
+from types import SimpleNamespace
 
 import nats
 import pytest
@@ -516,8 +517,9 @@ def test_each_record_arrives_once_although_the_leader_a_node_and_a_bridge_are_ki
         servers.stream()
         # The bridge that survives begins with the server and the node that do not.
         leader = int(servers.info()["cluster"]["leader"])
+        both = SimpleNamespace(url=f"{first.url},{second.url}")
         with (
-            bridge(first, f"nats://127.0.0.1:{leader},{servers.hosts}", "--node", second.url) as survivor,
+            bridge(both, f"nats://127.0.0.1:{leader},{servers.hosts}") as survivor,
             bridge(second, servers.url) as victim,
         ):
             survivor.wait_for("Ctrl-C")
