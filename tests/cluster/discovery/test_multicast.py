@@ -94,6 +94,7 @@ async def test_interfaces_may_come_and_go() -> None:
         (True, False, ["127.0.0.1", "192.0.2.1"], ["192.0.2.7", "127.0.0.1"]),
         (True, True, ["127.0.0.1", "192.0.2.1"], ["192.0.2.7"]),
         (True, True, ["127.0.0.1"], ["192.0.2.7", "127.0.0.1"]),
+        (True, True, ["127.0.0.1", "2001:db8::1"], ["192.0.2.7"]),
     ],
 )
 def test_which_beacons_count(monkeypatch, lan, avoids_loopback, there, expected):
@@ -109,9 +110,9 @@ def test_which_beacons_count(monkeypatch, lan, avoids_loopback, there, expected)
                 raise BlockingIOError
             return codec.encode(Beacon(bytes(16), 7946, 1)), (self.sources.pop(0), 1)
 
-    discovery = Discovery(
-        GROUP, 1, lan=lan, codec=codec, avoids_loopback=avoids_loopback, addresses=lambda: there
-    )
+    ips = [ifaddr.IP((each, 0, 0) if ":" in each else each, 8, "eth0") for each in there]
+    monkeypatch.setattr(ifaddr, "get_adapters", lambda: [ifaddr.Adapter("eth0", "eth0", ips)])
+    discovery = Discovery(GROUP, 1, lan=lan, codec=codec, avoids_loopback=avoids_loopback)
     monkeypatch.setattr(discovery, "_join", lambda _, interface: discovery._senders.setdefault(interface))
     discovery._update_interfaces(Receiver())
     discovery._drain(Receiver(), lambda _, source: heard.append(source), ignore)
