@@ -112,6 +112,7 @@ class Facts:
         open_meant: `--open` was given.
         watch_meant: the settings are those of this node, and have `--down-after`.
         settings: `--cluster` and `--ttl`, if they were given to `dayfly doctor`.
+        start_refusal: why `dayfly up` would not start this node without a key; further lines have the fix.
         group: the multicast group; empty if multicast is off.
         sent_on, heard_on: interfaces on which the test beacon was sent, and came back.
         joins: a dial of each address of each `--join`.
@@ -129,6 +130,7 @@ class Facts:
     open_meant: bool
     settings: dict[str, str] = field(default_factory=dict[str, str])
     key_error: str = ""
+    start_refusal: str = ""
     group: str = ""
     sent_on: list[str] = field(default_factory=list[str])
     heard_on: list[str] = field(default_factory=list[str])
@@ -159,6 +161,7 @@ def findings(facts: Facts) -> Iterator[Finding]:
         yield from _own_ports(facts)
     if facts.key_error:
         yield Finding("key", "bad", facts.key_error, "create a key with: dayfly keygen -o FILE")
+    yield from _start(facts, node)
     yield from _multicast(facts, node)
     yield from _joins(facts)
     yield from _permission(facts)
@@ -223,6 +226,18 @@ def _free_ports(facts: Facts) -> Iterator[Finding]:
     for address, error in ((port.address, port.error) for port in facts.free):
         bad = Finding("port", "bad", f"a node cannot use {address}: {error}", fix)
         yield bad if error else Finding("port", "good", f"{address} is free")
+
+
+def _start(facts: Facts, node: NodeState | None) -> Iterator[Finding]:
+    if not facts.start_refusal:
+        return
+    cause, _, fix = facts.start_refusal.partition("\n")
+    found, fix = f"`dayfly up` would not start: {cause}", " ".join(fix.split())
+    if facts.free:
+        yield Finding("key", "bad", found, fix)
+    # A node of this release has passed the rule, so it has a flag or a variable that doctor lacks.
+    elif node is not None and node.links == "open" and node.version != facts.version:
+        yield Finding("key", "warning", found, fix)
 
 
 def _own_ports(facts: Facts) -> Iterator[Finding]:
