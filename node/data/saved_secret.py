@@ -7,6 +7,7 @@ from eventbus.log import Logger
 from node.settings.folders import state_folder
 from node.settings.key_files import KeyFileError, open_secret
 from storage.data_dir import replace_file
+from storage.system import make_directory
 
 FILE_NAME = "session-secret-1"  # the number is the version of the format
 SECRET_BYTES = 32
@@ -25,7 +26,7 @@ def saved_secret(data_dir: Path | None) -> bytes:
             with open_secret(path) as file:
                 if len(saved := file.read(SECRET_BYTES + 1)) == SECRET_BYTES:
                     return saved
-        path.parent.mkdir(0o700, parents=True, exist_ok=True)
+        make_directory(path.parent)
         replace_file(path, new)
     except (OSError, RuntimeError, KeyFileError) as error:
         _log.warning("logins will end when the node stops", reason=str(error))

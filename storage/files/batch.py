@@ -30,9 +30,7 @@ def save_whole(blobs: Sequence[tuple[Path, bytes]]) -> None:
     parent = blobs[0][0].parent
     made = list[str]()
     try:
-        if not parent.is_dir():
-            parent.mkdir(0o700, parents=True, exist_ok=True)
-            system.sync_directory(parent.parent)
+        system.make_directory(parent)
         with _synced(parent, made, len(blobs)):
             for folder, data in blobs:
                 os.mkdir(folder, 0o700)

@@ -49,7 +49,8 @@ class Spool:
         return self._file_hasher
 
     def create(self) -> None:
-        self.folder.mkdir(0o700, parents=True)
+        system.make_directory(self.folder.parent)
+        self.folder.mkdir(0o700)
         write_at(self.folder / BYTES_NAME, 0, b"")
 
     def save_note(self, note: Callable[[int], bytes]) -> None:
