@@ -15,8 +15,8 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 import trio
 
 from cluster.files.batches import BATCH_BYTES, SMALL_BYTES_MAX
+from cluster.files.routes import ALL_FILES_FEATURE, SETTLE_S, SETTLE_S_MAX, Routes
 from cluster.files.routes import FILES_FEATURE as FILES_FEATURE
-from cluster.files.routes import SETTLE_S, SETTLE_S_MAX, Routes
 from cluster.files.swarm import AskPeer, Swarm
 from cluster.links.frames import PEER_WRITE_BYTES, FrameStream
 from cluster.links.handshake import HANDSHAKE_TIMEOUT_S
@@ -130,6 +130,18 @@ class DataConnections:
     def is_settled(self) -> bool:
         """Whether `swarm.routes` matches the graph of links."""
         return self._reroute_s == math.inf
+
+    def reaches_full_replica(self) -> bool:
+        """Return whether files can get from here to a node with `--files all`.
+
+        While the graph changes, a node whose profile is on its way counts as one. Otherwise a node that joins
+        would begin to fetch everything before it has heard of the others.
+        """
+        if any(ALL_FILES_FEATURE in partner.link.hello.features for partner in self._partners.values()):
+            return True
+        nodes = self.swarm.routes.hops if self.is_settled else self._topology.reached
+        profiles = map(self._topology.profile, nodes)
+        return any(ALL_FILES_FEATURE in each.features if each else not self.is_settled for each in profiles)
 
     async def run(
         self, chunk_store: ChunkStore, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED

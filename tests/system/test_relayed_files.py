@@ -141,7 +141,7 @@ def test_a_reader_waits_while_the_server_fetches_over_a_slow_uplink() -> None:
 def test_the_first_peer_of_a_node_that_joins_a_mesh_fetches_nothing(tmp_path: Path) -> None:
     with cluster() as c:
         address = f"127.0.0.1:{free_port()}"
-        seed = c.add("--peer", address, multicast=False).wait_ready()
+        seed = c.add("--peer", address, "--files", "on-demand", multicast=False).wait_ready()
         first = c.add("--join", address, multicast=False)
         c.wait_linked()
         put(first, "old", noise(MIB))

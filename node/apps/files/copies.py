@@ -72,6 +72,7 @@ class Copies:
         keep_all: fetch every file, instead of on demand.
         on_whole: called with content hashes whose copies may have become complete, or stopped being so.
         is_named: whether a record in the journal names this content hash.
+        stands_in: whether to fetch files that nobody has asked for, because no node keeps all.
 
     Attributes:
         kept: the blobs whose records are only in the journal.
@@ -86,6 +87,7 @@ class Copies:
         *,
         keep_all: bool,
         is_named: Callable[[bytes], bool] = lambda content: False,
+        stands_in: Callable[[], bool] = lambda: False,
     ) -> None:
         self.contents: dict[bytes, Content] = {}
         self.blob_store = blob_store
@@ -96,6 +98,7 @@ class Copies:
         self._on_whole = on_whole
         self._changed_together: list[bytes] | None = None  # for `on_whole`, inside `together`
         self._keep_all = keep_all
+        self._stands_in = stands_in
         # Evictable copies with their `used_s`, the newest first. One scan serves many evictions.
         self._spare: list[tuple[float, Content]] = []
         self._threads = trio.CapacityLimiter(DISK_THREADS_MAX)
@@ -244,11 +247,12 @@ class Copies:
     def grant(self, reservation: Reservation, size: int, blobs: int = 1) -> None:
         """Resize a reservation, evicting on-demand copies, least recently used first. Raises NoSpace."""
         if not self._keep_all:
-            lack = self.blob_store.bytes + size - reservation.size - self.blob_store.bytes_max
-            if lack > 0 and not self._evict(lack, reservation):
+            over_quota, over_disk = self.blob_store.excess(size - reservation.size, blobs)
+            lack, at_once = max(over_quota, over_disk), over_disk > 0
+            if lack > 0 and not self._evict(lack, reservation, at_once):
                 spare = [(c.used_s, c) for c in self.contents.values() if self._can_go(c)]
                 self._spare = sorted(spare, key=lambda entry: entry[0], reverse=True)
-                self._evict(lack, reservation)
+                self._evict(lack, reservation, at_once)
         try:
             self.blob_store.grant(reservation, size, blobs)
         except NoSpace as error:
@@ -258,8 +262,11 @@ class Copies:
                 f"{error}; {self.kept.size} bytes are kept for records that are only in the journal"
             ) from None
 
-    def _evict(self, lack: int, but: Reservation) -> bool:
-        """Free `lack` bytes from the end of `_spare`, or nothing if it has too few."""
+    def _evict(self, lack: int, but: Reservation, at_once: bool) -> bool:
+        """Free `lack` bytes from the end of `_spare`, or nothing if it has too few.
+
+        `at_once` blocks until they are deleted, because the disk counts them until then.
+        """
         chosen: list[Content] = []
         while lack > 0 and self._spare:
             used_s, content = self._spare.pop()
@@ -267,6 +274,8 @@ class Copies:
                 chosen.append(content)
                 lack -= content.reservation.size
         for content in chosen if lack <= 0 else ():
+            if at_once and content.blob is not None:
+                content.blob.remove()
             self._discard(content)
             self._hold(content, ON_DEMAND, 0)
         return lack <= 0
@@ -300,6 +309,23 @@ class Copies:
         sizes = (c.manifest.size for c in left_out if c.ids and c.availability.state == NO_ROOM)
         return min(sizes, default=None)
 
+    async def fetch_spares(self) -> None:
+        """If this node stands in, fetch the files that it has left out so far."""
+        if not self._stands_in():
+            return
+        too_large = math.inf
+        for content in [c for c in self.contents.values() if c.availability.state == ON_DEMAND]:
+            if content.manifest.size < too_large and self._swarm.has_source(content.availability):
+                if not self._fetch_spare(content):
+                    too_large = content.manifest.size
+                await trio.lowlevel.checkpoint()
+
+    def _fetch_spare(self, content: Content) -> bool:
+        """Fetch a file that nobody has asked for. It evicts no other, or the two would take turns."""
+        if fits := self.blob_store.can_spare(content.manifest.size):
+            self.fetch(content)
+        return fits
+
     # --- for the data connections -----------------------------------------------------------------------
 
     def heard(self, content: bytes) -> None:
@@ -312,6 +338,8 @@ class Copies:
             self.fetch(known)
         elif known.availability.state == ON_DEMAND and self._swarm.must_carry(known.availability):
             self.fetch(known)
+        elif known.availability.state == ON_DEMAND and self._stands_in():
+            self._fetch_spare(known)
         known.changed.notify()
 
     async def read_chunk(self, content: bytes, number: int) -> bytes | None:
