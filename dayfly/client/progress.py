@@ -10,12 +10,13 @@ order; its cursors advance only past a finished prefix, and only it is saved.
 
 import base64
 import struct
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import islice, starmap
 from random import Random
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -96,6 +97,7 @@ class Delivery:
         skipped: records from before the start of the watch; only in the first delivery.
         checkpoint: the checkpoint that this line carries, if any.
         contact_ms: the node's time at which the line was read; only in the first delivery of a batch.
+        key: the record's hash for `Seen`, once its text was dropped.
     """
 
     record: ReceivedRecord | None
@@ -105,6 +107,16 @@ class Delivery:
     skipped: Sequence[ReceivedRecord] = ()
     checkpoint: str = ""
     contact_ms: int = 0
+    key: int | None = None
+
+    def drop_text(self) -> ReceivedRecord:
+        """Keep only what identifies the record, names it and ranks it, and return that."""
+        record = self.record
+        assert record is not None
+        self.key = _key(record)
+        attributes = {name: text for name, text in record.attributes.items() if name in ("series", "planned")}
+        self.record = replace(record, raw="", signature="", cursor="", attributes=attributes)
+        return self.record
 
 
 class Seen:
@@ -135,9 +147,9 @@ class Seen:
         self._awaited = entries
         self._until_ms = {}
 
-    def add(self, record: ReceivedRecord) -> bool:
-        """Return whether the record is new."""
-        key = _key(record)
+    def add(self, record: ReceivedRecord, key: int | None = None) -> bool:
+        """Return whether the record is new. One without its text needs `Delivery.key`."""
+        key = _key(record) if key is None else key
         if key in self._awaited:
             self._until_ms[key] = self._awaited.pop(key)
         until_ms = self._until_ms.get(key)
@@ -330,6 +342,14 @@ def _advance(cursors: dict[str, str], delivery: Delivery) -> None:
     cursors[delivery.node] = delivery.cursor
 
 
+class _Place(NamedTuple):
+    """A position in the stream. `cursors` is never changed."""
+
+    cursors: dict[str, str]
+    checkpoint: str
+    contact_ms: int
+
+
 class Progress:
     """The records that a program has processed, for `WatchState`.
 
@@ -339,23 +359,27 @@ class Progress:
 
     def __init__(self, resume: WatchState | None) -> None:
         self._seen = Seen(SAVED_MAX)
-        self._open: deque[Delivery] = deque()
-        self._cursors: dict[str, str] = {}
+        # Each unfinished delivery has the position before it, so the finished ones behind it take no memory.
+        self._open = OrderedDict[Delivery, _Place]()
+        self._end = _Place({}, "", 0)  # after the last delivery that has begun
         self._old_until_ms = 0 if resume is None else resume.old_until_ms
         self._blocks: list[tuple[int, str]] = []  # each with the time at which its last record expires
-        self._checkpoint = "" if resume is None else resume.checkpoint
-        self._contact_ms = 0 if resume is None else resume.contact_ms
         self._start = resume if resume is not None and not resume.cursors else None
         self._loose = 0  # hashes that are in no block yet
         if resume is not None:
-            self._cursors.update(resume.cursors)
+            self._end = _Place(resume.cursors, resume.checkpoint, resume.contact_ms)
             self._seen.restore(resume.seen)
             self._blocks = [(_end_ms(block), block) for block in resume.earlier]
             self._loose = len(set(_entries(resume.seen)).difference(*map(_entries, resume.earlier[-1:])))
 
     def begin(self, delivery: Delivery) -> None:
         """Call before processing, in the order of arrival."""
-        self._open.append(delivery)
+        end = self._open.setdefault(delivery, self._end)
+        cursors = dict(end.cursors)
+        _advance(cursors, delivery)
+        self._end = _Place(
+            cursors, delivery.checkpoint or end.checkpoint, delivery.contact_ms or end.contact_ms
+        )
         for record in delivery.skipped:
             self._add(record)
             self._old_until_ms = max(self._old_until_ms, record.time_stamp)
@@ -366,12 +390,8 @@ class Progress:
         """Call after processing. Until then, a restart delivers the record again."""
         delivery.done = True
         if delivery.record is not None:
-            self._add(delivery.record)
-        while self._open and self._open[0].done:
-            first = self._open.popleft()
-            _advance(self._cursors, first)
-            self._checkpoint = first.checkpoint or self._checkpoint
-            self._contact_ms = first.contact_ms or self._contact_ms
+            self._add(delivery.record, delivery.key)
+        self._open.pop(delivery, None)
 
     def state(self) -> WatchState:
         earlier = tuple(block for _, block in self._blocks)
@@ -381,15 +401,16 @@ class Progress:
 
     def position(self) -> WatchState:
         """Return the state without what only prevents repeats."""
-        state = WatchState(dict(self._cursors), checkpoint=self._checkpoint, contact_ms=self._contact_ms)
+        cursors, checkpoint, contact_ms = next(iter(self._open.values()), self._end)
+        state = WatchState(dict(cursors), checkpoint=checkpoint, contact_ms=contact_ms)
         if self._start is not None and not state.cursors:
             return replace(state, since=self._start.since, called_ms=self._start.called_ms)
         return state
 
-    def _add(self, record: ReceivedRecord) -> None:
+    def _add(self, record: ReceivedRecord, key: int | None = None) -> None:
         if self._loose >= SAVED_MAX:
             block = self._seen.save()
             blocks = [*self._blocks, (_end_ms(block), block)]
             living = [each for each in blocks if each[0] + FORGET_AFTER_MS >= record.time_stamp]
             self._blocks, self._loose = living[-(SEEN_MAX // SAVED_MAX + 1) :], 0
-        self._loose += self._seen.add(record)
+        self._loose += self._seen.add(record, key)

@@ -151,7 +151,7 @@ def test_a_message_is_acknowledged_only_when_a_node_has_it_and_a_redelivery_make
         wait_until(lambda: texts(node) == ["open", "open"], "the new message is a new record")
 
 
-def test_what_can_never_be_carried_is_named_and_counted(node, servers):
+def test_what_cannot_be_carried_is_named_and_a_large_record_waits_for_a_higher_limit(node, servers):
     servers.stream(max_msg_size=1000)
     node.post("x" * (2**20 - 10), "a/huge")
     node.post("x" * 1000, "a/large")
@@ -161,14 +161,16 @@ def test_what_can_never_be_carried_is_named_and_counted(node, servers):
         for payload in (b"\x00\xff\xfe\x80", b"", b"in"):
             servers.publish("a.b", payload)
         wait_for_acks(servers)
-        program.wait_for("(4 skipped so far)")
+        program.wait_for("(2 skipped so far)")
         for line in (
-            "a/huge is skipped: it is larger than the server's max_payload",
-            "a/large is skipped: it is too large for the stream",
+            "a/huge: it is larger than the server's max_payload",
+            "a/large: it is too large for the stream",
             "message 2 on a.b is skipped: it is not UTF-8",
             "message 3 on a.b is skipped: it is empty",
         ):
             program.wait_for(line)
+        servers.stream("UPDATE")
+        assert stream_up_to(servers, b"x" * 1000).count(b"x" * 1000) == 1
     assert "in" in texts(node)
 
 

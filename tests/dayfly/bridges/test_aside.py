@@ -1,0 +1,278 @@
+"""A record that a sink refuses is set aside, and tried again while it lives."""
+
+import gc
+import weakref
+from contextlib import contextmanager
+from types import SimpleNamespace
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from dayfly import Client, NodeRefused, NodeUnreachable, ReceivedRecord
+from dayfly.bridges.aside import Aside, Unsendable, name_of
+from dayfly.bridges.sink import BatchRunner, BatchSink, SinkRunner
+from dayfly.client.progress import Delivery, Progress, Seen
+from node.delivery.failure import Failure
+from node.delivery.sink import Sink
+from tests.api.nodes import lone_node
+from tests.dayfly.commands import COMMAND
+from tests.processes import wait_until
+from tests.programs import hook, running
+
+REFUSED = Failure("403", final=True)
+
+
+class World:
+    """Stands for the node and the receiver. `answer(record)` is the receiver's, and `tries` has its log."""
+
+    def __init__(self, answer, takes_s=0):
+        self.answer, self.takes_s = answer, takes_s
+        self.records, self.retracted, self.tries, self.done, self.said = {}, set(), [], [], []
+        self.is_down = False
+        self.wall_ms = 0
+        self._feed, self._unread = trio.open_memory_channel(10_000)
+
+    def post(self, id, *, is_fed=True, **attributes):
+        number = len(self.records)
+        record = ReceivedRecord(id, f"text of {id}", "", number, 10**6, f"{number:08}", 1, "", attributes)
+        self.records[id] = record
+        if is_fed:
+            self._feed.send_nowait([Delivery(record, "", "")])
+
+    def newest(self, name):
+        if self.is_down:
+            raise NodeUnreachable("down")
+        living = [each for each in self.records.values() if each.id not in self.retracted]
+        return next((each for each in reversed(living) if name_of(each) == name), None)
+
+    @contextmanager
+    def ask(self, method, path):
+        id = path.rpartition("/")[2]
+        if id in self.retracted or id not in self.records:
+            error = NodeRefused.__new__(NodeRefused)
+            error.code = "retracted" if id in self.retracted else "not-found"
+            raise error
+        yield SimpleNamespace(decode=lambda kind: self.records[id])
+
+    async def send(self, record):
+        assert record.raw == f"text of {record.id}"
+        self.tries.append((record.id, trio.current_time()))
+        await trio.sleep(self.takes_s)
+        return self.answer(record)
+
+    async def send_batch(self, records):
+        return [await self.send(record) for record in records]
+
+    def start(self, nursery, *, batches=False):
+        aside = Aside(self, lambda: self.wall_ms, self.said.append)
+        callbacks = lambda delivery: self.done.append(delivery.record.id), lambda *_: None
+        if batches:
+            self.runner = BatchRunner(BatchSink(self.send_batch, 10), *callbacks, aside)
+        else:
+            self.runner = SinkRunner(Sink(self.send), *callbacks, aside)
+        nursery.start_soon(self.runner.run, self._unread.receive)
+
+    def times(self, id):
+        return [at for tried, at in self.tries if tried == id]
+
+
+@pytest.fixture
+def autojump_clock(autojump_clock, monkeypatch):
+    """The clock would jump while a thread runs, so the node is asked without one."""
+
+    async def run_sync(call, *arguments, **_):
+        await trio.lowlevel.checkpoint()
+        return call(*arguments)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
+    return autojump_clock
+
+
+both_runners = pytest.mark.parametrize("batches", [False, True])
+
+
+@both_runners
+async def test_the_oldest_goes_first_and_the_pause_doubles_to_ten_minutes(autojump_clock, nursery, batches):
+    world = World(lambda record: None if record.id == "good" or trio.current_time() > 2000 else REFUSED)
+    world.start(nursery, batches=batches)
+    for id in ("a", "b", "good", "c"):
+        world.post(id)
+    await trio.sleep(2000)
+    assert world.done == ["good"]
+    await trio.sleep(5000)
+    assert world.done == ["good", "a", "b", "c"]
+    assert world.times("a") == [0, 1, 3, 7, 15, 31, 63, 127, 255, 511, 1023, 1623, 2223]
+    world.answer = lambda record: REFUSED
+    world.post("later")
+    await trio.sleep(2)
+    assert world.times("later") == [7000, 7001]
+
+
+async def test_a_receiver_that_is_mended_within_a_round_gets_the_oldest_next(autojump_clock, nursery):
+    answers = iter([REFUSED] * 6)
+    world = World(lambda record: next(answers, None))
+    world.start(nursery)
+    for id in "abcd":
+        world.post(id)
+    await trio.sleep(1.5)
+    assert world.done == ["c", "a", "b", "d"]
+
+
+async def test_a_backlog_of_failing_records_holds_up_no_other(autojump_clock, nursery):
+    world = World(lambda record: None if record.id == "good" else Failure("exit code 1"))
+    world.start(nursery)
+    for id in (*map(str, range(2000)), "good"):
+        world.post(id)
+    await trio.sleep(7.5)
+    assert (world.done, world.times("0"), world.times("1")) == (["good"], [0, 1, 3, 7], [7])
+
+
+async def test_slow_failures_leave_new_records_half_of_the_time(autojump_clock, nursery):
+    world = World(lambda record: REFUSED, takes_s=30)
+    world.start(nursery)
+    for number in range(20):
+        world.post(str(number))
+    await trio.sleep(2000)
+    world.tries.clear()
+    await trio.sleep(600)
+    assert 5 <= len(world.tries) <= 10
+
+
+@both_runners
+@pytest.mark.parametrize(("attributes", "is_fed"), [({}, True), ({}, False), ({"ends": "delete"}, True)])
+async def test_a_value_is_not_tried_after_a_later_one(autojump_clock, nursery, batches, attributes, is_fed):
+    world = World(lambda record: REFUSED if record.id == "old" else None)
+    world.start(nursery, batches=batches)
+    world.post("old", series="lamp")
+    await trio.sleep(0.5)
+    world.post("new", series="lamp", is_fed=is_fed, **attributes)
+    await trio.sleep(100)
+    assert world.times("old") == [0]
+    assert world.done == ["old", "new"][: 1 + is_fed]
+    assert world.said == ["old: its name has a later value; the record is skipped"]
+
+
+async def test_a_record_is_given_up_only_when_it_has_ended(autojump_clock, nursery):
+    world = World(lambda record: Unsendable("a file") if record.id == "file" else REFUSED)
+    world.start(nursery)
+    for id in ("file", "retracted", "unknown", "replaced"):
+        world.post(id)
+    await trio.sleep(0.5)
+    world.is_down = True
+    world.retracted.add("retracted")
+    world.records["replaced"] = replace(world.records["replaced"], digest="00")
+    del world.records["unknown"]
+    await trio.sleep(100)
+    assert world.done == ["file"]
+    world.is_down = False
+    await trio.sleep(1000)
+    assert world.done == ["file", "retracted", "replaced"]
+    world.wall_ms = 10**6
+    await trio.sleep(1000)
+    assert (world.done[3:], len(world.tries)) == (["unknown"], 4)
+
+
+async def test_an_unreachable_receiver_keeps_the_order(autojump_clock, nursery):
+    answers = iter([REFUSED, *[Failure("521", unreachable=True)] * 8])
+    world = World(lambda record: next(answers, None))
+    world.start(nursery)
+    world.post("first")
+    await trio.sleep(2)
+    world.post("second")
+    await trio.sleep(1000)
+    assert (world.done, len(world.times("second"))) == (["first", "second"], 1)
+
+
+@both_runners
+async def test_a_stop_finishes_the_running_try_and_begins_no_other(autojump_clock, batches):
+    world = World(lambda record: REFUSED)
+    async with trio.open_nursery() as nursery:
+        world.start(nursery, batches=batches)
+        world.post("a")
+        world.post("b")
+        await trio.sleep(0.5)
+        world.answer, world.takes_s = lambda record: None, 2
+        await trio.sleep(1)
+        world.runner.stop()
+    assert (world.done, trio.current_time()) == (["a"], 3)
+
+
+def test_the_state_waits_for_a_record_aside_and_keeps_no_text():
+    class Traced(Delivery):
+        """Unlike its base, it allows weak references."""
+
+    def begun(id):
+        delivery = Traced(ReceivedRecord(id, "text", "", 0, 1, "00", 4), "node", f"after {id}")
+        progress.begin(delivery)
+        return delivery
+
+    progress = Progress(None)
+    progress.done(begun("first"))
+    aside, later = begun("aside"), begun("later")
+    whole = aside.record
+    assert aside.drop_text().raw == ""
+    progress.done(later)
+    later = weakref.ref(later)
+    gc.collect()
+    assert (later(), progress.state().cursors) == (None, {"node": "after first"})
+    progress.done(aside)
+    assert progress.state().cursors == {"node": "after later"}
+    seen = Seen()
+    seen.restore(progress.state().seen)
+    assert not seen.add(whole)
+
+
+@pytest.fixture(scope="module")
+def node():
+    with lone_node() as node:
+        yield node
+
+
+@pytest.mark.heavy
+def test_a_command_gets_what_it_has_failed_on_also_after_a_restart(node, tmp_path):
+    client = Client(node.url)
+    client.post("one", id="jobs/1")
+    client.set("jobs/mode", "old")
+    client.post("withdrawn", id="jobs/2")
+    client.set("jobs/mode", "new")
+    client.post("three", id="jobs/3")
+    client.post("easy", id="jobs/4")
+    notes, up = tmp_path / "notes", tmp_path / "up"
+    notes.touch()
+    work = 'text=$(cat); [ -e "$1" -o "$text" = easy ] && echo "$text" >> "$0"'
+    options = ("--node", node.url, "--prefix", "jobs/", "--since", "all", "--state", tmp_path / "state")
+    watch = (*COMMAND, "watch", *options, "--", "sh", "-c", work, notes, up)
+    with running(*watch) as first:
+        wait_until(notes.read_text, "a later record passes")
+        client.retract("jobs/2")
+        first.wait_for("jobs/2: it was retracted meanwhile; the record is skipped")
+        first.process.terminate()
+        first.wait_for("3 set aside and not delivered; the next start tries again")
+    up.touch()
+    with running(*watch):
+        wait_until(lambda: "three" in notes.read_text(), "the rest is worked on")
+    assert notes.read_text().split() == ["easy", "one", "new", "three"]
+
+
+@pytest.mark.parametrize(
+    ("statuses", "arrived"), [((403, 400, 403), "0 1 2 0 1 2"), ((521, 530), "0 0 0 1 2")]
+)
+def test_a_webhook_gets_what_it_has_refused(node, statuses, arrived):
+    prefix = f"door{statuses[0]}/"
+    for number in "012":
+        node.post(number, prefix + number)
+    with hook(*statuses) as (url, requests):
+        options = ("--node", node.url, "--prefix", prefix, "--since", "all", "--plain", "--post", url)
+        with running(*COMMAND, "watch", *options):
+            wait_until(lambda: len(requests) == len(arrived.split()), "all have arrived")
+    assert [body.decode() for _, body in requests] == arrived.split()
+
+
+def test_a_device_ends_on_the_current_value(node):
+    Client(node.url).set("home/lamp", "on")
+    with hook(403) as (url, requests):
+        options = ("--node", node.url, "--name", "home/lamp", "--current", "--plain", "--post", url)
+        with running(*COMMAND, "watch", *options) as watch:
+            watch.wait_for("delivered 1 of the records that were set aside; 0 left")
+    assert [body for _, body in requests] == [b"on", b"on"]
