@@ -6,6 +6,7 @@ import pickle
 import pytest
 
 from dayfly import AsyncClient, BadOption, Client, DayflyError, NodeRefused, NodeUnreachable
+from node.admission.posts import NOTHING_STORED
 from tests.api.nodes import lone_node
 from tests.dayfly.client.mock_node import mock_node
 from tests.dayfly.commands import dayfly
@@ -27,8 +28,8 @@ def batches_of_three(monkeypatch):
     monkeypatch.setattr("dayfly.client.record_batches.BATCH_RECORDS_MAX", 3)
 
 
-def refusal(status, code):
-    return json.dumps({"status": status, "code": code, "detail": "why"}).encode() + b"\n"
+def refusal(status, code, detail="why"):
+    return json.dumps({"status": status, "code": code, "detail": detail}).encode() + b"\n"
 
 
 def failure(kind, client, texts, **options):
@@ -155,6 +156,13 @@ def test_a_full_node_is_not_waited_for():
         mock.answer = lambda body: RECEIPT + refusal(507, "store-full") + refusal(507, "not-durable")
         error = failure(NodeRefused, Client(mock.url), [*"abc"])
         assert (error.is_uncertain, confirmed(error), len(mock.requests)) == (True, [0], 1)
+
+
+def test_a_line_that_a_full_disk_has_kept_out_is_not_uncertain():
+    with mock_node() as mock:
+        mock.answer = lambda body: refusal(507, "not-durable", f"the disk is full; {NOTHING_STORED}")
+        error = failure(NodeRefused, Client(mock.url), ["a"])
+        assert (error.subcode, error.is_uncertain, error.is_local_trouble) == ("unchanged", False, True)
 
 
 @pytest.mark.parametrize(("status", "code"), [(429, "too-many"), (503, "catching-up")])
