@@ -18,8 +18,6 @@ def in_seconds(context: click.Context, parameter: click.Parameter, text: str) ->
 def reported(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options that all benches share."""
     for option in (
-        # Scripts written for earlier releases pass it. It has no effect, because no figure has a limit.
-        click.option("--strict", is_flag=True, hidden=True, expose_value=False),
         click.option("--json", "as_json", is_flag=True, help="Print NDJSON instead of a table."),
         click.option(
             "--rounds",

@@ -55,7 +55,7 @@ def test_a_measurement_without_nodes_is_told_like_the_others() -> None:
 
 @pytest.mark.heavy
 def test_a_restart_is_timed_until_all_records_are_back() -> None:
-    figures = summary(bench("restart", "--records", "1000", "--strict", "--json"), 2)["median"]
+    figures = summary(bench("restart", "--records", "1000", "--json"), 2)["median"]
     assert figures["answers_s"] > 0
     assert figures["progress_lines"] >= 1
 
