@@ -35,7 +35,7 @@ def test_a_declared_unicode_encoding_is_obeyed(text, encoding):
 
 @pytest.mark.heavy
 @MANY
-@given(TEXTS, st.sampled_from(["", "us-ascii", "ISO-8859-1", "windows-1252", "no-such-charset"]))
+@given(TEXTS, st.sampled_from(["", "us-ascii", "ISO-8859-1", "latin1", "no-such-charset"]))
 def test_utf8_stays_under_a_wrong_charset(text, charset):
     assert decode(text.encode(), charset) == text
 
@@ -70,6 +70,7 @@ def test_any_bytes_give_a_text_or_a_reason_and_signed_ones_never_change(data, ch
         ("20 €", "utf-8", "us-ascii"),
         ("pełny", "cp1250", "windows-1250"),
         ("谢谢", "gbk", "gbk"),  # These bytes are valid UTF-8 too.
+        ("Gruß…", "cp1252", "windows-1252"),  # So are these.
         ("Backup done", "utf-16-le", "utf-16"),
         ("完了", "iso-2022-jp", "ISO-2022-JP"),
         ("완료", "euc-kr", "EUC-KR"),
@@ -91,6 +92,7 @@ def test_texts_as_programs_send_them(text, encoding, charset):
         ("Größe".encode("cp1252"), "", "not UTF-8 at byte 2"),
         ("Tür zu, Tü".encode()[:-1], "", "not UTF-8 at byte 10"),
         (b"T\xfcr", "utf-8", "not UTF-8 at byte 1"),
+        ("pełny".encode("cp1250"), "US-ASCII", "not UTF-8 at byte 2"),
         (b"T\x81r", "cp1250", "not cp1250 at byte 1"),
         (b"T\xfcr", "klingon", "charset 'klingon' is unknown"),
         (codecs.BOM_UTF16_LE + b"a\0b", "", "not UTF-16"),
