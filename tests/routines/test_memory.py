@@ -140,7 +140,7 @@ async def fill_board(site):
 @routine
 async def test_a_node_that_fills_its_machine_warns_until_it_shrinks(site):
     pi = await fill_board(site)
-    for used, available in [(137, 32), (143, 5), (143, 50)]:  # It hovers, and other programs come and go.
+    for used, available in [(137, 32), (143, 5), (143, 30)]:  # It hovers, and other programs come and go.
         site.memory.set_machine(218, used, available)
         await site.hears()
         await pi.shows(FILLED)
@@ -156,12 +156,26 @@ async def test_a_restart_on_a_filled_machine_ends_the_warning_only_if_the_node_i
     await pi.restart()
     await site.hears()
     await site.skip(minutes=30)
-    site.memory.set_machine(218, 143, 50)
     await site.hears()
     await pi.shows(FILLED)
     await pi.stop()
     site.memory.set_machine(218, 122, 22)  # Another program hides at first that the node fits now.
     await pi.start()
+    site.memory.set_machine(218, 122, 47)
+    await site.hears(ENDS)
+
+
+@pytest.mark.alarm(rings="warning-memory", ends="warning-memory")
+@routine
+async def test_programs_that_stay_for_half_an_hour_begin_the_warning_and_end_it_when_they_go(site):
+    site.memory.set_machine(218, 122, 60)  # The node starts at boot, before the other services.
+    await site.start("pi")
+    await site.hears()
+    site.memory.set_machine(218, 122, 22)
+    await site.skip(minutes=15)
+    await site.hears()
+    await site.skip(minutes=15)
+    await site.hears(FILLED)
     site.memory.set_machine(218, 122, 47)
     await site.hears(ENDS)
 
@@ -203,7 +217,7 @@ async def test_a_node_that_hovers_at_half_of_a_crowded_machine_rings_once(site):
     ],
 )
 @routine
-async def test_other_programs_begin_no_warning(site, total, used, available):
+async def test_short_visits_of_other_programs_begin_no_warning(site, total, used, available):
     site.memory.set_machine(total, used, available[0])
     pi = await site.start("pi")
     await site.skip(hours=1)
