@@ -1,7 +1,7 @@
 """The node's interface to `Confirmations`: ask how many nodes hold some records, and read the counts."""
 
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from cluster.engine.engine import Engine
 from cluster.protocol import engine_io as io
@@ -21,9 +21,9 @@ class QuorumQueries:
         self._feed(io.WaitStarted(number, digests, timeout_s))
         return number
 
-    def counts(self, number: int) -> tuple[list[int], int]:
-        """Return the holders of each record so far, and the size of the cluster."""
-        return self._engine.confirmations.counts(number)
+    def counts(self, number: int, without: Collection[bytes] = ()) -> tuple[list[int], int]:
+        """Return the holders of each record, except the nodes `without`, and the size of the cluster."""
+        return self._engine.confirmations.counts(number, without)
 
     def is_short(self, number: int) -> bool:
         """Return whether the counts may be too low, because another node had no room for the query."""

@@ -51,6 +51,7 @@ class ThreadHost:
     """Implements `serve.Host`."""
 
     owns_process = False
+    impatient: trio.Event | None = None
 
     def __init__(self, addresses: Future[tuple[str, str]]) -> None:
         self.stopping = trio.Event()

@@ -1,12 +1,14 @@
 """The life cycle of a node, for `dayfly up` and for `dayfly.run_node`.
 
 Start: load the journal, bind the client ports, start the node, then serve clients. Stop: HTTP first, then the
-links, then the journal, so that records that were just posted still reach peers.
+links, then the journal, so that records that were just posted still reach peers. Without a journal, the node
+may first wait for those peers (`HandOver`).
 """
 
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 from typing import Protocol
 
@@ -20,29 +22,39 @@ from node.apps.values.restored import RestoredValues
 from node.data.open_journal import close_journal, open_journal
 from node.node import Node, system_clock
 from node.process.memory import memory_limit, memory_shortage
+from node.process.memory_guard import MemoryGuard
 from node.process.terminal import first_error
+from node.replication.hand_over import HandOver, announce_stop
 from node.settings.config import Config
-from storage import JournalStore, StoreUnusable
+from storage import JournalStore, MemoryStore, StoreUnusable
 from validator import Validator
 
 _log = Logger("dayfly.node")
 
 UTC_FILE = "/usr/share/zoneinfo/Etc/UTC"
 
-# For HTTP and the links. We promise a stop within 5 s; Docker and others kill after 10 s.
+# For HTTP and the links. We promise 5 s, besides a hand-over; Docker and others kill after 10 s.
 NODE_STOP_S = 4.0
 
 # On top of NODE_STOP_S. If it runs out, only the latest records from peers can be missing on disk.
 JOURNAL_CLOSE_S = 0.5
 
 
+class RecordsAbandoned(Exception):
+    """The node has stopped, although no other node is known to hold some of its records. It is logged."""
+
+
 class Host(Protocol):
     """What a node runs in: a process of its own, or a thread of another program.
 
     The host sets `stopping` to stop the node. Each method is called at most once, in this order.
+
+    Attributes:
+        impatient: the host sets it to end a hand-over. With None, the node does not delay its stop for one.
     """
 
     stopping: trio.Event
+    impatient: trio.Event | None
     owns_process: bool
 
     def make_control(self, node: Node) -> Control:
@@ -71,7 +83,7 @@ async def serve(
 ) -> None:
     """Run a node until the host stops it. Raises StartError or KeyFileError, possibly in a group.
 
-    `on_progress` is passed to `open_journal`.
+    After a hand-over that has failed, it raises RecordsAbandoned. `on_progress` is passed to `open_journal`.
     """
     store = None
     restored = RestoredValues()
@@ -137,6 +149,12 @@ async def _run(node: Node, host: Host) -> float:
     """Run the node until the host stops it. Return the deadline of the shutdown, on trio's clock."""
     control = host.make_control(node)
     started = trio.Event()
+    if host.owns_process and node.data_dir is None and isinstance(node.store, MemoryStore):
+        node.add(MemoryGuard(node.store, node.bus))
+    hand_over = None
+    if host.impatient is not None and node.data_dir is None:
+        hand_over = node.add(HandOver(node, host.impatient))
+    has_given_up = False
     async with trio.open_nursery() as nursery:
         http_stopped = await start_listeners(nursery, node, started, host.stopping, control)
         host.before_start(node)
@@ -147,12 +165,32 @@ async def _run(node: Node, host: Host) -> float:
         host.after_start(node, nursery)
         started.set()
         await host.stopping.wait()
+        announce_stop(node)
         node.waiters.close()
         nursery.cancel_scope.deadline = trio.current_time() + NODE_STOP_S
         await finish(node.forwarder)
         await http_stopped.wait()
+        if hand_over is not None:
+            left_s = nursery.cancel_scope.deadline - trio.current_time()
+            nursery.cancel_scope.deadline = inf
+            has_given_up = not await _hand_over(node, hand_over)
+            nursery.cancel_scope.deadline = trio.current_time() + left_s
         node.close()
+    if has_given_up:
+        raise RecordsAbandoned
     return nursery.cancel_scope.deadline
+
+
+async def _hand_over(node: Node, hand_over: HandOver) -> bool:
+    """Wait like `HandOver.wait`. A linked node stays the sender of alerts, so it sends them meanwhile."""
+
+    def resume_alerts() -> None:
+        node.forwarder.is_stopping = False
+
+    is_done = await hand_over.wait(resume_alerts)
+    if not node.forwarder.is_stopping:
+        await finish(node.forwarder)
+    return is_done
 
 
 async def _start_node(nursery: trio.Nursery, node: Node) -> None:

@@ -83,6 +83,7 @@ def every_message(rng: Random) -> list[m.Message]:
         m.MemberStates([m.MemberState(m.WireRecord(f"\0member/{id.hex()}", FACT, "", now_ms), 1, 1_000)]),
         m.Full(True),
         m.Offer(rng.randbytes(96)),
+        m.Leaving(),
     ]
 
 

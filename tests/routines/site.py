@@ -56,6 +56,7 @@ class Machine:
     """
 
     owns_process = True
+    impatient = None
 
     def __init__(self, site, name, settings):
         self.name, self.settings, self.node, self.ahead_s = name, settings, None, 0

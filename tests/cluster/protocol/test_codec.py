@@ -143,7 +143,7 @@ def test_every_message_keeps_its_number() -> None:
     then = "ForwardJoin Shuffle Shuffled Ack Confirm Held Have OpenLine AskChunk ChunkAnswer Alive Gone Links"
     tokens = "TokenEntries TokenHash TokenWant TokenPoll TokenAnswer"
     registry = tokens.replace("Token", "Registry")
-    assert f"{first} {then} {tokens} {registry} MemberStates Full Offer".split() == [
+    assert f"{first} {then} {tokens} {registry} MemberStates Full Offer Leaving".split() == [
         kind.__name__ for kind in get_args(m.Message)
     ]
 

@@ -162,7 +162,7 @@ def _describe(store: Store, now: Now) -> str:
     held = store.statistics()
     by_count = held.records / held.records_max >= min(held.bytes / held.bytes_max, 1)
     limit = f"--records-max {held.records_max}" if by_count else f"--bytes-max {held.bytes_max}"
-    text = f"({limit})"
+    text = "(it needs more memory, or --data-dir)" if held.is_capped else f"({limit})"
     sample = _sample(store, now.wall_ms)
     if len(sample) < min(held.records, _SAMPLE_RECORDS_MIN):
         return text
