@@ -1,0 +1,180 @@
+"""The MQTT bridge stores each message of a burst or an outage once, with mosquitto's default limits."""
+
+import signal
+import subprocess
+import threading
+
+import pytest
+
+from dayfly.bridges.mqtt_backlog import (
+    WAITING_BYTES_MAX,
+    WAITING_MAX,
+    Backlog,
+    Delivery,
+    Overlaps,
+    identifier_of,
+)
+from tests.api.nodes import lone_node
+from tests.dayfly.bridges.test_mqtt import broker, carrying, publish, texts
+from tests.processes import free_port, wait_until
+
+
+def burst(port, topic, count):
+    lines = [f"{topic} {number}" for number in range(count)]
+    command = ["mosquitto_pub", "-p", str(port), "-q", "1", "-t", topic, "-l"]
+    subprocess.run(command, input="\n".join(lines) + "\n", text=True, check=True)
+    return lines
+
+
+def stored(node, port, topic):
+    """Return the texts of a topic once the bridge has carried all that the broker has for it."""
+
+    def has_ended():
+        publish(port, f"{topic}/end", b"end")  # A broker with a full queue drops this too.
+        return bool(texts(node, f"{topic}/end/"))
+
+    wait_until(has_ended, "a later message is a record")
+    return texts(node, f"{topic}/mqtt-")
+
+
+def takes_a_backlog(node, port):
+    node.signal(signal.SIGSTOP)
+    sent = burst(port, "a/after", 1500)
+    node.signal(signal.SIGCONT)
+    return sent == stored(node, port, "a/after")
+
+
+@pytest.mark.heavy
+def test_a_burst_and_the_restart_of_a_node_lose_nothing(tmp_path):
+    port = free_port()
+    with (
+        broker(tmp_path, port),
+        lone_node("--data-dir", str(tmp_path / "data")) as node,
+        carrying(node, port, "a/#") as both,
+    ):
+        both.wait_for("carrying")
+        assert burst(port, "a/burst", 5000) == stored(node, port, "a/burst")
+        node.signal(signal.SIGTERM)
+        node.process.wait()
+        sent = burst(port, "a/restart", 3000)
+        node.start().wait_ready()
+        assert sent == stored(node, port, "a/restart")
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("keeps_session", [True, False])
+def test_waiting_messages_are_stored_once_after_a_restart_of_the_broker(tmp_path, keeps_session):
+    port = free_port()
+    with (
+        broker(tmp_path, port) as first,
+        lone_node() as node,
+        carrying(node, port, "a/#", "--in", "--client-id", "house") as bridge,
+    ):
+        bridge.wait_for("carrying")
+        node.signal(signal.SIGSTOP)
+        sent = burst(port, "a/before", 1500)
+        publish(port, "a/empty", b"")
+        bridge.wait_for("a/empty is skipped")
+        first.process.send_signal(signal.SIGTERM if keeps_session else signal.SIGKILL)
+        first.process.wait()
+        with broker(tmp_path, port):
+            bridge.wait_for("the broker answers again")
+            node.signal(signal.SIGCONT)
+            assert sent == stored(node, port, "a/before")
+            assert takes_a_backlog(node, port)
+
+
+@pytest.mark.heavy
+def test_a_session_with_queued_messages_takes_a_burst(tmp_path):
+    """The session is that of a bridge with a smaller Receive Maximum."""
+    port = free_port()
+    with broker(tmp_path, port), lone_node() as node:
+        earlier = ["mosquitto_sub", "-V", "5", "-p", str(port), "-q", "1", "-t", "a/#", "-E"]
+        subprocess.run([*earlier, "-c", "-i", "house", "-x", "600"], check=True)
+        sent = burst(port, "a/queued", 100)
+        with carrying(node, port, "a/#", "--in", "--client-id", "house") as bridge:
+            bridge.wait_for("carrying")
+            assert sent == stored(node, port, "a/queued")
+            assert takes_a_backlog(node, port)
+            assert "--client-id" not in bridge.log.read_text()
+
+
+@pytest.mark.heavy
+def test_a_bridge_starts_although_its_session_holds_more_than_its_backlog(tmp_path):
+    port = free_port()
+    with broker(tmp_path, port, "allow_anonymous true", "max_packet_size 2000000"), lone_node() as node:
+        with carrying(node, port, "a/#", "--in") as earlier:
+            earlier.wait_for("carrying")
+        publish(port, "a/large", b"x" * 1_000_000, "--repeat", "70")
+        with carrying(node, port, "a/#", "--in") as later:
+            later.wait_for("the bridge is full")
+            later.wait_for("the bridge has caught up")
+            wait_until(lambda: node.records == 70, "all are records")
+
+
+@pytest.mark.heavy
+def test_a_wider_filter_in_the_same_session_stores_each_message_once(tmp_path):
+    port = free_port()
+    with broker(tmp_path, port), lone_node() as node:
+        with carrying(node, port, "home/door", "--in", "--client-id", "house") as earlier:
+            earlier.wait_for("carrying")
+        publish(port, "home/door", b"open")  # Only the old subscription brings this one.
+        with carrying(node, port, "home/#", "--in", "--client-id", "house") as later:
+            later.wait_for("carrying")
+            for payload in (b"open", b"open", b"shut"):
+                publish(port, "home/door", payload)
+            assert stored(node, port, "home/door") == ["open", "open", "open", "shut"]
+            later.wait_for("change --client-id")
+
+
+@pytest.mark.parametrize(
+    ("filters", "messages"),
+    [
+        ("a # a #", 2),
+        ("a # a", 2),  # The first was queued.
+        ("a a # # a", 3),
+        ("# # #", 3),
+        ("$share/g/a #", 2),
+        ("none #", 2),
+    ],
+)
+def test_equal_copies_are_as_many_messages_as_one_subscription_has_brought(filters, messages):
+    overlaps = Overlaps()
+    copies = [[] if each == "none" else [identifier_of(each)] for each in filters.split()]
+    assert sum(not overlaps.is_copy(7, identifiers) for identifiers in copies) == messages
+
+
+@pytest.mark.parametrize(("count", "size"), [(WAITING_MAX, 1), (64, WAITING_BYTES_MAX // 64)])
+def test_a_full_backlog_says_so_once_and_takes_the_next_message_when_it_has_room(count, size):
+    lines, acknowledged = [], []
+    backlog = Backlog(lambda delivery: acknowledged.append(delivery.mid) or True, lines.append)
+    for mid in range(count):
+        assert not lines
+        backlog.put(Delivery(mid, 1, 0, None, size=size))
+    late = threading.Thread(target=backlog.put, args=(Delivery(count, 1, 0, None, size=size),), daemon=True)
+    late.start()
+    late.join(0.05)
+    assert (len(backlog), acknowledged) == (count, [])
+    backlog.finish(backlog.next_batch(0))
+    late.join()
+    while backlog:
+        backlog.finish(backlog.next_batch(0))
+    assert acknowledged == list(range(count + 1))
+    assert ["may drop" in lines[0], *lines[1:]] == [True, "the bridge has caught up"]
+
+
+def test_a_message_that_was_stored_during_a_break_is_only_acknowledged():
+    acknowledged = []
+
+    def acknowledge(delivery):
+        if delivery.connection == "new":
+            acknowledged.append(delivery.mid)
+        return delivery.connection == "new"
+
+    backlog = Backlog(acknowledge, print)
+    backlog.put(Delivery(1, 1, 7, "old"))
+    backlog.finish(backlog.next_batch(0))
+    assert not backlog.resume(Delivery(1, 1, 8, "new"))
+    assert backlog.resume(Delivery(1, 1, 7, "new"))
+    assert acknowledged == [1]
+    assert not backlog.resume(Delivery(1, 1, 7, "new")), "the packet id is free for another message"
