@@ -54,7 +54,7 @@ def test_a_node_without_room_is_named(node: NodeProcess, tmp_path: Path) -> None
     (tmp_path / "large").write_bytes(noise(5 * MIB))
     (tmp_path / ".small").write_text("s")
     sent = run(node.url, tmp_path, "send", "large", ".small")
-    assert (sent.code, [line["id"] for line in sent.lines]) == (4, ["large", "small"])
+    assert (sent.code, [line["id"] for line in sent.lines]) == (4, ["large", ".small"])
     assert "only 1 of 2 nodes have large; there is no room on birch" in sent.err
 
 
