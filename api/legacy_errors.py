@@ -56,7 +56,7 @@ def render_legacy(problem: Problem, path: str) -> Rendered | None:
     if path in ORIGINAL_PATHS:
         # The legacy gossip server sent its errors with status 200. Here they have an error status.
         msg = _GOSSIP_MSG_BY_CODE.get(problem.code, TITLE_BY_CODE[problem.code])
-        if problem.code == "catching-up":  # It had no such error, and the detail names the ways out.
+        if problem.code in ("bad-request", "catching-up"):  # It had no such errors; the detail has the fix.
             msg = problem.detail
         return problem.status, LEGACY_JSON, msgspec.json.encode(OriginalAnswer(False, msg))
     return None
