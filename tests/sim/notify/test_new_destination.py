@@ -170,3 +170,52 @@ def test_a_death_that_a_slow_clock_has_dated_before_the_destination_is_sent(rest
     house.receiver.is_unreachable = False
     house.run(120)
     assert headlines(house) == ["pi is down, or nas is cut off"]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_post_that_a_slow_clock_has_dated_before_the_destination_still_waits_once_it_is_set(restarts):
+    house = House((0,), ttl_s=DAY_S)
+    (nas,) = house.first
+    house.post(nas, "older")
+    house.run(5)
+    move_clocks(house, TWO_HOURS_MS // 2)
+    house.post(nas, "old")
+    house.run(5)
+    move_clocks(house, TWO_HOURS_MS // 2)
+    house.add_rule("chat")
+    move_clocks(house, -TWO_HOURS_MS)
+    if restarts:
+        house.stop(nas, "power")
+        nas = house.start(nas.machine)
+    house.run(30)
+    house.post(nas, "sent")
+    house.run(5)
+    before = headlines(house, "chat")
+    assert before[-1] == "sent"
+    house.receiver.is_unreachable = True
+    house.post(nas, "waits")
+    house.run(30)
+    move_clocks(house, TWO_HOURS_MS)
+    house.run(5)
+    house.post(nas, "later")
+    house.receiver.is_unreachable = False
+    house.run(90)
+    assert headlines(house, "chat") == [*before, "waits", "later"]
+
+
+def test_a_post_from_before_the_destination_that_only_a_slow_clock_lets_wait_is_dropped_once_it_is_set():
+    house = House((0,), ttl_s=DAY_S)
+    (nas,) = house.first
+    house.post(nas, "old")
+    house.run(5)
+    move_clocks(house, TWO_HOURS_MS)
+    house.add_rule("chat")
+    house.receiver.is_unreachable = True
+    move_clocks(house, -TWO_HOURS_MS)
+    house.run(10)
+    assert nas.view("chat").waiting == 1
+    move_clocks(house, TWO_HOURS_MS)
+    house.run(5)
+    house.receiver.is_unreachable = False
+    house.run(90)
+    assert house.phone("chat") == []

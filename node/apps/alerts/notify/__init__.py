@@ -8,10 +8,10 @@ rule takes it and no `Delivered` has it, so there is no cursor or queue to hand 
 Invariants:
 
 1. A `Delivered` is stored only after the service has accepted the message, and outlives the records in it. So
-   a fault can repeat a message, but not lose it.
+   a fault can repeat a message, but not lose it. One of several recipients is enough for that.
 2. A node that fails, starts or wakes takes a new ticket, behind all others. It displaces no sender,
    except to finish a request that is still open.
-3. A sender has one request open for each rule.
+3. A sender has one request open for each rule, and at most one retry for `late_recipients`.
 4. While a `Delivered` may be on its way, the sender waits. That wait is bounded.
 5. A destination's last message about a check or a machine comes to agree with its state (`open_alerts`).
 
@@ -30,6 +30,7 @@ Every node runs these stages for each rule:
                     jobs               which of them go into the next request; `message` has the words
                     delay_notes        what a late message says of its delay
                     cut_off            one message for all, if most machines go missing at once
+                    late_recipients    what some recipients of a URL still lack; `recipients` finds them
     what was sent   notification_log   tickets and `Delivered` entries
                     last_sent          the last message about each check and machine
                     concurrent_sends   the messages of two senders whose order is unknown

@@ -88,12 +88,13 @@ class Forwarder:
 
     def tick(self, cluster: ClusterState, now: Now) -> tuple[list[tuple[RuleSender, Job]], Probe | None]:
         """Return the requests to make, and what to ask the peers."""
-        self._follow_clock(now)
         expired, self._expired = self._expired, ()
         for sender in self.senders.values():
             sender.read_expired(expired, now)
             sender.read(now)
-            if self.is_stopping:
+        self._follow_clock(now)
+        if self.is_stopping:
+            for sender in self.senders.values():
                 sender.reason = Reason.STOPPING
         if self.is_stopping or not self.senders:
             return [], None
@@ -105,6 +106,9 @@ class Forwarder:
         for sender in sorted(self.senders.values(), key=RuleSender.rank_for_turns):
             sender.daily_limit = daily_limit
             if job := sender.tick(cluster, now, may_beat=may_beat):
+                jobs.append((sender, job))
+        for sender in self.senders.values():
+            if job := sender.retry_for_late_recipients(now):
                 jobs.append((sender, job))
         return jobs, self._probe(cluster.contacts, now)
 
@@ -118,7 +122,10 @@ class Forwarder:
         return min(waits, default=inf)
 
     def _follow_clock(self, now: Now) -> None:
-        """Replace the senders after a jump of the clock, so that they judge all stored times anew."""
+        """Replace the senders after a jump of the clock, so that they judge all stored times anew.
+
+        A sender first reads the store to its end, because only it knows what a slow clock has dated.
+        """
         last = self._last or now
         self._last = now
         jump_ms = now.wall_ms - last.wall_ms - (now.s - last.s) * 1000
@@ -128,7 +135,7 @@ class Forwarder:
             self._outdated |= {key for key, sender in self.senders.items() if sender.has_skipped}
         for key in sorted(self._outdated):
             sender = self.senders.get(key)
-            if sender is not None and sender.is_busy:
+            if sender is not None and (sender.is_busy or sender.is_behind):
                 continue
             self._outdated.remove(key)
             if sender is not None:
@@ -136,6 +143,7 @@ class Forwarder:
                     key, sender.rule, self.context, self.states, sender.cannot_send
                 )
                 self.senders[key].continue_from(sender)
+                self.senders[key].read(now)
 
     def _may_beat(self, now: Now) -> bool:
         """Return False if no linked node can raise an alarm, or a rule has held up alerts for too long."""

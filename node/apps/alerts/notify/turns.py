@@ -37,6 +37,10 @@ class Turns:
     def is_free(self) -> bool:
         return self._fit(len(self.holders) + 1)
 
+    def has_two_free(self) -> bool:
+        """Return whether a turn can be taken, and still leave one for a new alert."""
+        return self._fit(len(self.holders) + 2)
+
     def may_run(self, holder: object) -> bool:
         return self._fit(self.holders.index(holder) + 1)
 

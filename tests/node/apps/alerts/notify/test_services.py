@@ -21,7 +21,7 @@ from tests.api.apps.ntfy.original import ntfy_server
 from tests.certificates import make_certificate
 from tests.foreign import need
 from tests.node.apps.alerts.notify.mock_services import HOSTS, TOKEN, URLS, mock_services
-from tests.node.apps.alerts.notify.sending import receiver, send  # noqa: F401 - a fixture
+from tests.node.apps.alerts.notify.sending import message, receiver, send  # noqa: F401 - a fixture
 from tests.processes import free_port
 from validator.label import write_label
 from validator.record import Record
@@ -209,6 +209,7 @@ def test_a_dead_recipient_is_a_partial_failure_unless_it_is_the_only_one(mocks):
     assert failure.partial
     assert failure.reason == "tgram://… answered 403 Forbidden (Forbidden: bot was blocked by the user)"
     assert [each["chat"] for each in mocks.shown] == [111, 333]
+    assert [len(each) for each in failure.recipients] == [2, 0, 1]
     assert mocks.requests == 3
 
     failure = trio.run(send, URLS["telegram"].replace("/111", "/444"))
@@ -216,16 +217,19 @@ def test_a_dead_recipient_is_a_partial_failure_unless_it_is_the_only_one(mocks):
     assert "chat not found" in failure.reason
 
 
-def test_a_recipient_with_a_passing_fault_is_tried_again_alone(mocks):
-    mocks.faults[1] = 502, "Bad Gateway"
-    assert trio.run(send, f"{URLS['telegram']}/333") is None
+@pytest.mark.parametrize(
+    ("fault", "pause_s"), [((502, "Bad Gateway"), 0), ((429, "slow down", [("retry-after", "120")]), 120)]
+)
+def test_a_recipient_with_a_passing_fault_can_be_tried_again_alone(mocks, fault, pause_s):
+    mocks.faults[1] = fault
+    url = f"{URLS['telegram']}/222/333"
+    failure = trio.run(send, url)
+    assert (failure.partial, failure.pause_s) == (True, pause_s)
+    served, late, refused = failure.recipients
+    assert len(served) == len(late) == len(refused) == 1
+    assert trio.run(send, url, message(skipped=served | refused)) is None
     assert [each["chat"] for each in mocks.shown] == [333, 111]
-
-
-def test_a_recipient_is_not_tried_again_before_the_end_of_a_long_pause(mocks):
-    mocks.faults[2] = 429, "slow down", [("retry-after", "120")]
-    assert trio.run(send, f"{URLS['telegram']}/333").partial
-    assert mocks.requests == 2
+    assert mocks.requests == 4
 
 
 def test_a_refusal_with_the_status_of_a_success_has_its_reason(mocks):

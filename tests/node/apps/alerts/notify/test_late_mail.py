@@ -1,0 +1,88 @@
+"""A real mail server greylists some recipients of a destination, and each gets every alert once."""
+
+import email
+import email.policy
+from collections import Counter, defaultdict
+
+import pytest
+import trio
+from aiosmtpd.controller import Controller
+
+from cluster.keys.cluster_key import ClusterKey
+from node.apps.alerts.checks.entries import StoredCheck
+from node.apps.alerts.notify.rule import Rule
+from tests.api.live import make_node
+from tests.processes import free_port
+from tests.sim.lasting.cluster import DAY_S, every
+
+
+class Mailboxes:
+    def __init__(self):
+        self.greylisted = {"bob", "copy"}
+        self.got, self.tries = defaultdict(list), Counter()
+
+    async def handle_RCPT(self, server, session, envelope, address, options):
+        name = address.partition("@")[0]
+        self.tries[name] += 1
+        if name in self.greylisted:
+            return "451 4.7.1 Greylisted"
+        if name == "old":
+            return "550 5.1.1 User unknown"
+        envelope.rcpt_tos.append(name)
+        return "250 OK"
+
+    async def handle_DATA(self, server, session, envelope):
+        text = email.message_from_bytes(envelope.content, policy=email.policy.default).get_content()
+        for name in envelope.rcpt_tos:
+            self.got[name].append(text.splitlines()[0].partition(" (")[0])
+        return "250 OK"
+
+
+@pytest.fixture
+def boxes():
+    boxes, port = Mailboxes(), free_port()
+    boxes.url = f"mailto://127.0.0.1:{port}?from=node@example.org"
+    server = Controller(boxes, "127.0.0.1", port, ready_timeout=60, server_hostname="home.test")
+    server.start()
+    yield boxes
+    server.stop()
+
+
+async def until(condition):
+    with trio.move_on_after(60):
+        while not condition():  # noqa: ASYNC110 - another thread changes it
+            await trio.sleep(0.02)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("recipients", "late", "missed"),
+    [
+        ("to=bob@example.org,ann@example.org", "bob", ""),
+        ("to=ann@example.org&cc=copy@example.org&bcc=old@example.org", "copy", "User unknown"),
+    ],
+)
+async def test_a_greylisted_recipient_gets_an_alarm_and_then_its_recovery(boxes, recipients, late, missed):
+    node = make_node(peer="127.0.0.1:0")
+    node.cluster.use_keys([ClusterKey(b"k" * 32)])
+    registry = node.cluster.registry
+    check = StoredCheck(every(DAY_S), "late", "back", {})
+    both = ["job failed", "back"]
+    async with trio.open_nursery() as nursery:
+        await nursery.start(node.run)
+        rule = Rule("mail", f"{boxes.url}&{recipients}", node.wall_ms())
+        registry.write([registry.table.edit("rule/mail", rule, node.wall_ms())])
+        node.plans.report("job", check, "job failed")
+        await until(lambda: boxes.got["ann"])
+        node.plans.report("job", check)
+        await until(lambda: boxes.got["ann"] == both)
+        boxes.greylisted = set()
+        await until(lambda: len(boxes.got[late]) == 2)
+        sender = node.forwarder.senders["mail"]
+        await until(lambda: boxes.got[late] != both or not sender.late_recipients)
+        status = sender.status()
+        node.close()
+    assert boxes.got == {"ann": both, late: both}
+    assert boxes.tries["old"] == (2 if missed else 0)
+    assert status.state == "up"
+    assert status.missed.endswith(missed) if missed else not status.missed
