@@ -9,7 +9,8 @@ import pytest
 from node.delivery.failure import Failure, Recipients
 from tests.sim.lasting.cluster import DAY_S, every
 from tests.sim.notify.house import House
-from tests.sim.notify.test_new_destination import TWO_HOURS_MS, move_clocks
+
+TWO_HOURS_MS = 2 * 3_600_000
 
 
 @pytest.fixture(autouse=True)
@@ -105,7 +106,7 @@ def test_no_alarm_follows_the_recovery_that_another_node_has_sent():
 def test_a_flood_arrives_as_the_same_messages_also_after_the_clock_is_set():
     house = House((0,), ttl_s=DAY_S)
     (nas,) = house.first
-    move_clocks(house, -TWO_HOURS_MS)
+    house.world.steps_ms[nas.address] -= TWO_HOURS_MS
     house.run(5)
     family = Family(house, ["bob"])
     for count in [1] * 12 + [100] * 3:
@@ -114,7 +115,7 @@ def test_a_flood_arrives_as_the_same_messages_also_after_the_clock_is_set():
         house.run(15)
     house.run(60)
     assert not nas.sender().backlog
-    move_clocks(house, TWO_HOURS_MS)
+    house.world.steps_ms[nas.address] += TWO_HOURS_MS
     family.late = set()
     house.run(300)
     assert len(family.got["ann"]) > 12

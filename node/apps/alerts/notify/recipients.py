@@ -6,7 +6,6 @@ For a mail the keys are the addresses, because its copies have none in Apprise.
 """
 
 import smtplib
-import time
 from collections.abc import Callable, Collection
 from math import inf
 from typing import Any
@@ -29,7 +28,7 @@ class Tracker:
         self.is_delivered = False
         self.has_deferred = False
         self._skipped = set(skipped)
-        self._deadline_s = inf
+        self._left_s: Callable[[], float] = lambda: inf
         self._is_split = False
         self._current: list[Any] = []  # the plugin's key for whom it is sending to, if any
         self._owed: dict[str, int] = {}  # how many pieces of the message each recipient lacks
@@ -50,14 +49,14 @@ class Tracker:
         """Return a request's timeout, which ends near the deadline once somebody has the message."""
         if not self.is_delivered:
             return wanted_s
-        return min(wanted_s, max(self._deadline_s - time.monotonic(), 2.0))
+        return min(wanted_s, max(self._left_s(), 2.0))
 
-    def watch(self, service: Any, deadline_s: float, *, is_smtp: bool) -> None:
-        """Once somebody has the message, no further recipient is begun after the monotonic `deadline_s`.
+    def watch(self, service: Any, left_s: Callable[[], float], *, is_smtp: bool) -> None:
+        """Once somebody has the message, no further recipient is begun after the deadline.
 
-        So the process ends in time, and has named all who lack the message.
+        `left_s` returns the time until then. So the process ends in time, and names all who lack the message.
         """
-        self._deadline_s = deadline_s
+        self._left_s = left_s
         self._is_split = service.overflow_mode == "split"
         if is_smtp:
             return
@@ -125,7 +124,7 @@ class Tracker:
             return False
         # Without pieces, a second request is a further copy or a retry, and one success is enough.
         self._owed[name] = self._owed.get(name, 0) + 1 if self._is_split else self._owed.get(name, 1)
-        if self.is_delivered and time.monotonic() > self._deadline_s:
+        if self.is_delivered and self._left_s() < 0:
             self.has_deferred = True
             return False
         return True
