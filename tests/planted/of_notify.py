@@ -13,6 +13,7 @@ from node.apps.alerts.checks import origins
 from node.apps.alerts.notify import backlog, current_states, settling
 from node.apps.alerts.notify.jobs import Job
 from node.apps.alerts.notify.last_sent import LastSentEntries
+from node.apps.alerts.notify.late_recipients import LateRecipients
 from node.apps.alerts.notify.notification_log import NotificationLog, Ticket
 from node.apps.alerts.notify.open_alerts import OpenAlerts
 from node.apps.alerts.notify.rate_limit import LeakyBucket
@@ -24,6 +25,7 @@ from tests.planted.of_plans import instead, story
 from tests.sim.clocks import test_stories as clocks
 from tests.sim.members import test_fleet as fleet
 from tests.sim.notify import test_last_word as last_word
+from tests.sim.notify import test_late_recipients as late
 from tests.sim.notify import test_stories as stories
 from tests.sim.notify.household import HouseholdRun
 
@@ -153,6 +155,12 @@ BUGS = (
             ["weekly is no longer watched"],
         ),
         "wrong last word",
+    ),
+    Bug(
+        "a new message goes to a late recipient too",
+        "a recovery overtakes its alarm",
+        instead(LateRecipients, "recipients", frozenset()),
+        story(late.test_an_alarm_and_its_recovery_arrive_in_order_and_a_retry_that_hangs_delays_nobody),
     ),
     Bug(
         "false alarms stay",

@@ -51,12 +51,12 @@ def test_an_alarm_and_its_recovery_arrive_in_order_and_a_retry_that_hangs_delays
     assert house.world.run_until(lambda: family.got["ann"], 5, 0.05)
     family.late_s = 20
     house.run(4)
+    family.late = {"bob"}  # Cat would take the recovery now, but its alarm is in the retry that hangs.
     house.report(nas, "weekly")
     house.run(2)
     both = ["weekly failed", "weekly reports again"]
     assert family.got == {"ann": both}
     assert nas.view().missed == pi.view().missed == "451"
-    family.late = {"bob"}
     house.run(60)
     assert family.got == {"ann": both, "cat": both}
     family.late = set()
