@@ -10,12 +10,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.apps.files.targets.queues import TARGET_QUEUE_MAX
+from node.apps.files.targets.notes import Note, read_notes
 from tests.api.nodes import forget_peak, lone_node, peak_mb, rss_mb
-from tests.dayfly.commands import answering
+from tests.dayfly.commands import answering, dayfly
 from tests.files import MIB, noise, put
 from tests.processes import ROOT, Answer, NodeProcess, cluster, free_port, wait_until
 from tests.relay import relay_to
+from tests.releases.write_data import DATA as SAMPLES
+from tests.releases.write_data import TARGET_NOTES, TARGETS
 from tests.system.targets import broadcast, contents, moto, statuses  # noqa: F401 - a fixture
 
 # ruff: noqa: F811
@@ -96,15 +98,27 @@ def test_a_target_that_hangs_stalls_nobody() -> None:
 
 
 @pytest.mark.heavy
-def test_a_full_queue_is_a_result() -> None:
-    """The node still accepts the upload."""
-    with (
-        socket.create_server(("127.0.0.1", 0)) as deaf,
-        lone_node(f"--target=http://127.0.0.1:{deaf.getsockname()[1]}") as node,
-    ):
-        for number in range(TARGET_QUEUE_MAX + 12):  # every 30 s, one file leaves the queue
-            put(node, str(number), b"")
-        node.wait_logged("1000 files wait for this target")
+def test_a_target_that_was_down_gets_a_large_folder_after_a_kill(tmp_path: Path) -> None:
+    (site := tmp_path / "site").mkdir()
+    for number in range(1_100):
+        (site / str(number)).write_text(str(number))
+    url = f"http://127.0.0.1:{(port := free_port())}/upload"
+    with lone_node("--data-dir", str(tmp_path / "data"), "--target", url) as node:
+        assert dayfly("send", str(site), "--node", node.url).code == 0
+        assert node.process is not None
+        node.process.kill()
+        node.process.wait()
+        with cluster() as c:
+            reader = c.add("--http", f"127.0.0.1:{port}", multicast=False)
+            reader.port = port
+            reader.wait_ready()
+            node.start().wait_ready()
+            wait_until(lambda: reader.records == 1_100, "the target has every file", 240)
+
+
+def test_the_first_format_of_the_notes_opens_despite_a_torn_line(tmp_path: Path) -> None:
+    (path := tmp_path / "targets.jsonl").write_bytes((SAMPLES / "targets-v1.jsonl").read_bytes() + b'{"tar')
+    assert read_notes(path) == (TARGETS, [Note(**note) for note in TARGET_NOTES])
 
 
 @pytest.mark.heavy

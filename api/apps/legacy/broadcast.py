@@ -129,7 +129,7 @@ class Broadcast:
             if upload and is_signed:
                 await copy(form.read, upload)
                 upload.posted = posted_file(posted.id, *part, await files.fields())
-                self._keep(await self._receiver.publish(upload))
+                self._keep(await self._receiver.publish(upload, forward=self._node.targets.try_once))
                 return
             head = b""
             while len(head) < HEAD_BYTES and (data := await form.read()):

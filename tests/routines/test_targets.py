@@ -1,0 +1,155 @@
+"""A target gets every uploaded file, once and in order, and the status tells when it does not."""
+
+import errno
+import re
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from threading import Thread
+
+import pytest
+
+from node.apps.files.targets import notes
+from tests.routines.site import routine
+
+FAILS = "pi has a failing target"
+CANNOT, ENDS = "pi cannot send files to the target 127.0.0.1", "pi no longer reports a failing target"
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        form = self.rfile.read(int(self.headers["content-length"]))
+        text = re.search(rb"\r\n\r\n(.*)\r\n--", form)[1].decode()
+        status = self.server.refusals.get(text, self.server.status)
+        self.server.attempts += 1
+        if status == 200:
+            self.server.got.setdefault(self.path, []).append(text)
+        self.send_response(status)
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def target(monkeypatch):
+    """A server that answers with `status`, or for some texts with `refusals`. `got` has the texts by path."""
+    monkeypatch.setattr("node.apps.files.targets.web._PAUSES_S", ())
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.url = f"http://127.0.0.1:{server.server_port}"
+        server.status, server.refusals, server.got, server.attempts = 200, {}, {}, 0
+        Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+async def upload(machine, name, text, query=""):
+    return (await machine.ask("PUT", f"/v1/files/{name}?version=1{query}", text)).status
+
+
+@pytest.mark.alarm(rings="target", silent="target", ends="target")
+@pytest.mark.parametrize("status", [403, 503])
+@routine
+async def test_a_target_gets_each_file_once_after_refusals_and_restarts(site, target, status):
+    pi = await site.start("pi", target=f"{target.url}/a")
+    assert await upload(pi, "sent", "sent") == 201
+    await site.until(lambda: target.got, "the target has the first file")
+    target.status = status
+    for text in ("1", "2", "3"):
+        assert await upload(pi, "report", text) == 201
+        await site.wait(5)
+    await pi.shows()
+    await site.wait(50)
+    await pi.shows(CANNOT, fails=FAILS)
+    await site.hears(f"the target answered {status}")
+    assert target.attempts < 10
+    await pi.restart()
+    await site.hears()
+
+    await pi.stop()
+    target.status = 200
+    await pi.start()
+    await site.hears(ENDS)
+    await pi.restart()
+    assert await upload(pi, "sent", "sent") == 200
+    await site.wait(10)
+    assert target.got == {"/a": ["sent", "1", "2", "3"]}
+    await pi.restart(target=f"{target.url.replace('127.0.0.1', 'localhost')}/new")
+    await site.wait(10)
+    assert "/new" not in target.got
+
+
+@pytest.mark.alarm(ends="target")
+@routine
+async def test_a_refused_version_holds_back_only_its_name_until_it_is_retracted(site, target):
+    pi = await site.start("pi", target=f"{target.url}/a")
+    target.refusals["bad"] = 413
+    for name, text in (("report", "bad"), ("report", "good"), ("other", "other")):
+        assert await upload(pi, name, text) == 201
+        await site.wait(1)
+    await site.skip(minutes=2)
+    await site.hears(CANNOT)
+    assert target.got == {"/a": ["other"]}
+    assert (await pi.ask("DELETE", "/v1/files/report?exact=1")).status == 200
+    await site.hears(ENDS)
+    await pi.shows()
+    assert target.got == {"/a": ["other", "good"]}
+
+
+@routine
+async def test_a_corrected_url_gets_what_was_owed_despite_a_start_without_it(site, target):
+    pi = await site.start("pi", target=f"{target.url}/typo")
+    target.status = 404
+    assert await upload(pi, "report", "owed") == 201
+    await pi.restart(target=None)
+    target.status = 200
+    await pi.restart(target=f"{target.url}/right")
+    await site.wait(10)
+    await pi.restart()
+    await site.wait(10)
+    assert target.got == {"/right": ["owed"]}
+
+
+@pytest.mark.alarm(rings="target")
+@pytest.mark.parametrize("node", ["runs", "is stopped"])
+@routine
+async def test_a_file_that_expires_unsent_rings_until_the_target_takes_another(site, target, node):
+    pi = await site.start("pi", target=f"{target.url}/a")
+    target.status = 500
+    assert await upload(pi, "brief", "brief", "&ttl=10s") == 201
+    if node == "is stopped":
+        await pi.stop()
+        await site.wait(15)
+        await pi.start()
+    await site.hears(CANNOT)
+    target.status = 200
+    assert await upload(pi, "next", "next") == 201
+    await site.hears(ENDS)
+
+
+@pytest.mark.alarm(silent="target")
+@routine
+async def test_a_broadcast_is_answered_beside_owed_files_and_is_not_retried(site, target):
+    pi = await site.start("pi", target=f"{target.url}/a")
+    target.status = 500
+    assert await upload(pi, "report", "owed") == 201
+    form = b'--b\r\ncontent-disposition: form-data; name="file"; filename="a"\r\n\r\nonce\r\n--b--\r\n'
+    answer = await pi.ask("POST", "/broadcast", form, content_type="multipart/form-data; boundary=b")
+    assert answer.status == 502
+    target.status = 200
+    await site.skip(minutes=11)
+    await pi.restart()
+    await site.wait(10)
+    assert target.got == {"/a": ["owed"]}
+
+
+@routine
+async def test_an_upload_fails_while_the_disk_cannot_note_it_for_the_target(site, target, monkeypatch):
+    def fail(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    pi = await site.start("pi", target=f"{target.url}/a")
+    target.status = 500
+    with monkeypatch.context() as patched:
+        patched.setattr(notes, "write_notes", fail)
+        assert b"not-durable" in (await pi.ask("PUT", "/v1/files/a", "text")).body
+    assert (await pi.ask("PUT", "/v1/files/a", "text")).status == 200
+    assert [note.id for note in notes.read_notes(pi.data_dir / "targets.jsonl")[1]] == ["a"]
