@@ -15,7 +15,7 @@ from dayfly.bridges.mqtt_backlog import (
     identifier_of,
 )
 from tests.api.nodes import lone_node
-from tests.dayfly.bridges.test_mqtt import broker, carrying, publish, texts
+from tests.dayfly.bridges.mqtt_brokers import broker, carrying, publish, texts
 from tests.processes import free_port, wait_until
 
 
