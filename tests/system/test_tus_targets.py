@@ -52,8 +52,8 @@ def test_a_tus_target_goes_on_after_an_error_and_names_another_host():
             tus_server(409, 500),
             tus_server(504),
             tus_server(location=elsewhere),  # behind a proxy, the host is often wrong
-            tus_server(403),
-            tus_server(404, location=elsewhere),
+            tus_server(*[403] * 20),  # The node tries again, so a refusal must last.
+            tus_server(*[404] * 20, location=elsewhere),
         ]
         urls, kept = zip(*map(stack.enter_context, servers), strict=True)
         node = stack.enter_context(lone_node(*(f"--target={url}" for url in urls)))
