@@ -53,6 +53,11 @@ class Readiness:
         self._met_records = False
         self._candidates.joining = True
 
+    @property
+    def awaits_copy(self) -> bool:
+        """Whether records or tables are known to be missing. A silent address may have none."""
+        return not self.ready and (self.is_held or bool(self._catch_up) or any(self._tables_awaited))
+
     def link_up(self, event: LinkUp) -> None:
         # A peer without records may have just started too, so it does not end the grace.
         # When both sides dial, the second link of an awaited peer can have a Hello from before its records.

@@ -11,6 +11,7 @@ NO_HOLDS = {"api.routes.catching_up.HOLD_S": 0, "api.routes.catching_up.READ_HOL
 
 def never_ready():
     Readiness.tick = lambda self, now: []
+    Readiness.awaits_copy = True
 
 
 @contextmanager

@@ -10,7 +10,7 @@ import pytest
 
 from dayfly import Client, NodeRefused
 from tests.dayfly.commands import dayfly
-from tests.processes import cluster, free_port
+from tests.processes import cluster, free_port, wait_until
 from tests.system.copying import NO_HOLDS, copying_pair
 from tests.system.durable import wait_answers
 
@@ -133,4 +133,24 @@ def test_the_last_survivor_serves_what_it_holds(tmp_path):
         assert [record["raw"] for record in node.listing()] == ["open"]
         assert [record.raw for record in Client(node.url).list()] == ["open"]
         assert dayfly("get", "home/door", "--node", node.url).out == "open"
+        assert not node.answers
+
+
+def test_two_linked_survivors_serve_once_they_have_copied_from_each_other(tmp_path):
+    address = f"127.0.0.1:{free_port()}"
+    with cluster() as c, socket.create_server(("127.0.0.1", 0)) as silent:
+        disk = "--data-dir", str(tmp_path / "a"), "--peer", address
+        first = c.add(*disk, multicast=False).wait_ready()
+        second = c.add("--data-dir", str(tmp_path / "b"), "--join", address, multicast=False).wait_ready()
+        second.post("This waits for the disk.")
+        second.kill()
+        first.ask("PUT", "/v1/series/home/door", "locked")
+        first.kill()
+        c.constants = dict.fromkeys(NO_HOLDS, 0.5)
+        join = "--join", f"127.0.0.1:{silent.getsockname()[1]}", "--join-timeout", "5m"
+        wait_answers(c.add(*disk, *join, multicast=False))
+        node = c.add("--data-dir", str(tmp_path / "b"), *join, multicast=False)
+        wait_answers(node)
+        for path in ("/v1/series/home/door", "/v1/records"):
+            wait_until(lambda path=path: b"locked" in node.ask("GET", path).body, f"{path} is served")
         assert not node.answers
