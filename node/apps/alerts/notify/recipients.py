@@ -15,6 +15,9 @@ from node.apps.alerts.notify.refusals import refuses_mail_text
 Json = dict[str, Any]
 MailReplies = dict[str, tuple[int, bytes]]
 
+# A recipient may take this much longer than the slowest one before it.
+_SPARE_S = 1.0
+
 
 class Tracker:
     """Leaves out the `skipped` recipients, and notes what becomes of the others.
@@ -29,6 +32,8 @@ class Tracker:
         self.has_deferred = False
         self._skipped = set(skipped)
         self._left_s: Callable[[], float] = lambda: inf
+        self._left_at_begin_s = 0.0  # when the last recipient was begun
+        self._slowest_s = 0.0  # the longest that a served recipient has taken
         self._is_split = False
         self._current: list[Any] = []  # the plugin's key for whom it is sending to, if any
         self._owed: dict[str, int] = {}  # how many pieces of the message each recipient lacks
@@ -49,12 +54,13 @@ class Tracker:
         """Return a request's timeout, which ends near the deadline once somebody has the message."""
         if not self.is_delivered:
             return wanted_s
-        return min(wanted_s, max(self._left_s(), 2.0))
+        return min(wanted_s, max(self._left_s(), _SPARE_S))
 
     def watch(self, service: Any, left_s: Callable[[], float], *, is_smtp: bool) -> None:
-        """Once somebody has the message, no further recipient is begun after the deadline.
+        """Once somebody has the message, no recipient is begun that is likely to outlast the deadline.
 
         `left_s` returns the time until then. So the process ends in time, and names all who lack the message.
+        A request that is cut short may have arrived, and its retry would be a duplicate.
         """
         self._left_s = left_s
         self._is_split = service.overflow_mode == "split"
@@ -124,12 +130,14 @@ class Tracker:
             return False
         # Without pieces, a second request is a further copy or a retry, and one success is enough.
         self._owed[name] = self._owed.get(name, 0) + 1 if self._is_split else self._owed.get(name, 1)
-        if self.is_delivered and self._left_s() < 0:
+        self._left_at_begin_s = self._left_s()
+        if self.is_delivered and self._left_at_begin_s < self._slowest_s + _SPARE_S:
             self.has_deferred = True
             return False
         return True
 
     def _serve(self, name: str) -> None:
+        self._slowest_s = max(self._slowest_s, self._left_at_begin_s - self._left_s())
         self._owed[name] = max(self._owed.get(name, 1) - 1, 0)
         self._refused.pop(name, None)
 
