@@ -24,6 +24,7 @@ class Family:
     def __init__(self, house, late=(), late_s=0.1):
         self.late, self.dead, self.late_s = set(late), set(), late_s
         self.got, self.tries = defaultdict(list), defaultdict(list)
+        self.pause_s = 0
         house.receiver.request = self.request
 
     def request(self, host, rule, job, done):
@@ -37,7 +38,13 @@ class Family:
         failure = None
         if result.served != tried:
             status = 550 if result.refused else 451
-            failure = Failure(str(status), status=status, partial=bool(result.served), recipients=result)
+            failure = Failure(
+                str(status),
+                pause_s=self.pause_s,
+                status=status,
+                partial=bool(result.served),
+                recipients=result,
+            )
         after_s = self.late_s if result.late else 0.1
         world.at(world.now_s + after_s, partial(host.do, partial(done, failure)))
 
@@ -120,3 +127,17 @@ def test_a_flood_arrives_as_the_same_messages_also_after_the_clock_is_set():
     house.run(300)
     assert len(family.got["ann"]) > 12
     assert family.got["bob"] == family.got["cat"] == family.got["ann"]
+
+
+@pytest.mark.parametrize(("asked_s", "count"), [(0, 2), (3_600, 0)])
+def test_a_new_message_ends_the_pause_unless_the_service_has_asked_for_it(asked_s, count):
+    house = House((0,))
+    (nas,) = house.first
+    family = Family(house, ["bob"])
+    family.pause_s = asked_s
+    house.post(nas)
+    house.run(300)
+    family.late = set()
+    house.post(nas)
+    house.run(5)
+    assert (len(family.got["ann"]), len(family.got["bob"])) == (2, count)

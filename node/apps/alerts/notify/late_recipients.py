@@ -35,6 +35,7 @@ class _Owed:
 class _Backoff(NamedTuple):
     failures: int = 0
     until_s: float = -inf
+    asked_until_s: float = -inf  # the end of the pause that the service has asked for
 
 
 class Retry(NamedTuple):
@@ -69,7 +70,13 @@ class LateRecipients:
         return self._loss or (self._error if self._queue else "")
 
     def add(self, items: Sequence[Item], skipped: frozenset[str], failure: Failure | None, now: Now) -> None:
-        """Note a new message that has left out the `skipped`, and that some recipient has taken."""
+        """Note a new message that has left out the `skipped`, and that some recipient has taken.
+
+        Late recipients are tried at once, or one that is well again could wait ten minutes for a new alarm.
+        """
+        for name, (failures, until_s, asked_until_s) in self._backoffs.items():
+            if asked_until_s <= now.s < until_s:  # This early try does not lengthen the pause.
+                self._backoffs[name] = _Backoff(failures - 1)
         late = failure.recipients.late if failure else frozenset()
         self._loss = failure.reason if failure and not late else ""
         if failure:
@@ -124,10 +131,11 @@ class LateRecipients:
         self._error = failure.reason
         if failure.recipients.refused:
             self._loss = failure.reason
+        asked_until_s = now.s + min(failure.pause_s, RETRY_AFTER_S_MAX)
         for name in late:
             failures = self._backoffs.get(name, _Backoff()).failures + 1
-            pause_s = max(retry_pause_s(failures), min(failure.pause_s, RETRY_AFTER_S_MAX))
-            self._backoffs[name] = _Backoff(failures, now.s + pause_s)
+            until_s = max(now.s + retry_pause_s(failures), asked_until_s)
+            self._backoffs[name] = _Backoff(failures, until_s, asked_until_s)
 
     def _drop_ended(self, backlog: Backlog, now: Now) -> None:
         """Drop the items that have expired or were retracted, and the series that went on without them."""
