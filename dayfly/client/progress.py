@@ -110,12 +110,12 @@ class Delivery:
     key: int | None = None
 
     def drop_text(self) -> ReceivedRecord:
-        """Keep only what identifies the record, names it and ranks it, and return that."""
+        """Keep only what identifies the record, names it, ranks it and places it, and return that."""
         record = self.record
         assert record is not None
         self.key = _key(record)
         attributes = {name: text for name, text in record.attributes.items() if name in ("series", "planned")}
-        self.record = replace(record, raw="", signature="", cursor="", attributes=attributes)
+        self.record = replace(record, raw="", signature="", attributes=attributes)
         return self.record
 
 

@@ -38,7 +38,10 @@ class World:
         record = ReceivedRecord(id, f"text of {id}", "", number, 10**6, f"{number:08}", 1, "", attributes)
         self.records[id] = record
         if is_fed:
-            self._feed.send_nowait([Delivery(record, "", "")])
+            self.feed(id)
+
+    def feed(self, id):
+        self._feed.send_nowait([Delivery(self.records[id], "", "")])
 
     def newest(self, name):
         if self.is_down:
@@ -64,8 +67,8 @@ class World:
     async def send_batch(self, records):
         return [await self.send(record) for record in records]
 
-    def start(self, nursery, *, batches=False):
-        aside = Aside(self, lambda: self.wall_ms, self.said.append)
+    def start(self, nursery, *, batches=False, only_current=False):
+        aside = Aside(self, lambda: self.wall_ms, self.said.append, only_current=only_current)
         callbacks = lambda delivery: self.done.append(delivery.record.id), lambda *_: None
         if batches:
             self.runner = BatchRunner(BatchSink(self.send_batch, 10), *callbacks, aside)
@@ -153,6 +156,37 @@ async def test_a_value_is_not_tried_after_a_later_one(autojump_clock, nursery, b
     assert world.said == ["old: its name has a later value; the record is skipped"]
 
 
+async def test_an_alarm_outlives_a_value_that_was_posted_before_it_rang(autojump_clock, nursery):
+    answers = iter([REFUSED])
+    world = World(lambda record: next(answers, None))
+    world.start(nursery)
+    world.post("report", is_fed=False)
+    world.post("size", series="backup", is_fed=False)
+    world.post("alarm", series="backup", planned="0")
+    world.newest = lambda name: world.records["size"]  # An alarm ranks by the time of the last report.
+    await trio.sleep(100)
+    assert (world.times("alarm"), world.done) == ([0, 1], ["alarm"])
+
+
+async def test_a_slow_answer_of_the_node_brings_back_no_retracted_value(autojump_clock, nursery, monkeypatch):
+    async def run_sync(call, *arguments, **_):
+        answer = call(*arguments)
+        await trio.sleep(10)
+        return answer
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
+    answers = iter([REFUSED])
+    world = World(lambda record: next(answers, None))
+    world.start(nursery, only_current=True)
+    world.post("old", series="lamp", is_fed=False)
+    world.post("new", series="lamp")
+    await trio.sleep(5)
+    world.retracted.add("new")
+    world.feed("old")
+    await trio.sleep(100)
+    assert [id for id, _ in world.tries] == ["new", "old"]
+
+
 async def test_a_record_is_given_up_only_when_it_has_ended(autojump_clock, nursery):
     world = World(lambda record: Unsendable("a file") if record.id == "file" else REFUSED)
     world.start(nursery)
@@ -182,6 +216,20 @@ async def test_an_unreachable_receiver_keeps_the_order(autojump_clock, nursery):
     world.post("second")
     await trio.sleep(1000)
     assert (world.done, len(world.times("second"))) == (["first", "second"], 1)
+
+
+async def test_a_long_outage_within_a_round_is_not_waited_for_twice(autojump_clock, nursery):
+    def answer(record):
+        if 1 <= trio.current_time() < 20_000:
+            return Failure("521", unreachable=True)
+        return REFUSED if record.id == "bad" or trio.current_time() < 1 else None
+
+    world = World(answer)
+    world.start(nursery)
+    world.post("bad")
+    world.post("good")
+    await trio.sleep(20_700)
+    assert world.done == ["good"]
 
 
 @both_runners
@@ -267,6 +315,15 @@ def test_a_webhook_gets_what_it_has_refused(node, statuses, arrived):
         with running(*COMMAND, "watch", *options):
             wait_until(lambda: len(requests) == len(arrived.split()), "all have arrived")
     assert [body.decode() for _, body in requests] == arrived.split()
+
+
+def test_a_later_try_has_the_body_of_the_first(node):
+    node.post("open", "gate/1")
+    with hook(403) as (url, requests):
+        options = ("--node", node.url, "--prefix", "gate/", "--since", "all", "--post", url)
+        with running(*COMMAND, "watch", *options):
+            wait_until(lambda: len(requests) == 2, "it is tried again")
+    assert requests[1][1] == requests[0][1]
 
 
 def test_a_device_ends_on_the_current_value(node):
