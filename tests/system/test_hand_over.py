@@ -2,6 +2,7 @@
 
 import secrets
 import signal
+import time
 
 import pytest
 
@@ -86,3 +87,18 @@ def test_a_node_whose_peer_has_everything_stops_as_usual(pair):
         each.signal(signal.SIGTERM)
         assert exit_code(each) == 0
         assert MAY_BE_LOST not in each.log.read_text()
+
+
+def test_a_frozen_peer_that_has_agreed_on_everything_does_not_fail_the_stop(pair):
+    node, peer, _ = pair
+    post(node, 10)
+    settled_s = time.monotonic() + 2.5  # A ping leaves out the records of the last 2 s.
+
+    def has_agreed():
+        since_s, age_s = time.monotonic() - settled_s, node.peers[0]["synced_s"]
+        return age_s is not None and age_s < since_s
+
+    wait_until(has_agreed, "a ping has compared the records")
+    peer.signal(signal.SIGSTOP)
+    node.signal(signal.SIGTERM)
+    assert exit_code(node) == 0
