@@ -11,12 +11,20 @@ FULL_PAGE: Final = "docs/reference/full-stores.md"
 FULL_FIX: Final = (
     f"post less or with a shorter ttl, or restart each full node with a higher limit ({FULL_PAGE})"
 )
+# What a trouble names in place of a limit if the store is capped, and the advice then.
+CAPPED: Final = "(it needs more memory, or --data-dir)"
+CAPPED_FIX: Final = f"give the node more memory or --data-dir; higher store limits do not help ({FULL_PAGE})"
 # The advice instead, on a node that `lacks_redis_ttl`.
 REDIS_FULL_FIX: Final = "let Redis messages expire early with --redis-ttl 5m, post less, or raise the limit"
 _ADVISED_REDIS_TTL_MS: Final = 300_000
 
 # What can keep a file out: `--files-max`, the disk's reserve, or the number of files.
 FileLimit = Literal["quota", "disk", "count"]
+
+
+def full_fix(trouble: str) -> str:
+    """Return the advice for the text of a store's trouble, which is all that other nodes learn of it."""
+    return CAPPED_FIX if CAPPED in trouble else FULL_FIX
 
 
 def lacks_redis_ttl(redis_life_ms: int | None, ttl_ms: int) -> bool:

@@ -1,8 +1,12 @@
 """A node without a data directory whose store would outgrow its memory."""
 
+import msgspec
 import pytest
 
+from dayfly.cli.doctor.contents import content_findings
+from dayfly.cli.doctor.node_state import NodeState
 from node.apps.alerts.members.alarm_parts import MACHINES
+from node.replication.capacity import CAPPED_FIX
 from storage import has_room_for_alarm
 from tests.routines.site import routine
 
@@ -18,6 +22,7 @@ async def flood(pi, count=150):
         answer = await pi.ask("POST", "/v1/records", {"raw": TEXT})
         if answer.status != 201:
             assert (answer.status, answer.json()["code"]) == (507, "store-full")
+            assert "because the node is short of memory" in answer.json()["detail"]
             return taken
     return count
 
@@ -35,6 +40,9 @@ async def test_the_present_size_is_the_limit_until_memory_is_free_again(site):
     taken = await flood(pi)
     assert 0 < taken < 10
     await site.hears(FULL, SHORT)
+    assert CAPPED_FIX in [each["fix"] for each in (await pi.ask("GET", "/v1/status")).json()["warnings"]]
+    state = msgspec.convert((await pi.ask("GET", "/v1/node")).json(), NodeState)
+    assert next(content_findings(state)).fix == CAPPED_FIX
     assert has_room_for_alarm(pi.node.store, MACHINES, 1_000_000)
     await site.skip(minutes=11)
     await site.hears(ENDS)
@@ -78,3 +86,19 @@ async def test_a_node_with_a_data_directory_gets_no_such_limit(site):
     site.memory.set_used(250)
     assert await flood(await site.start("pi"), 20) == 20
     await site.hears(SHORT)
+
+
+@routine
+async def test_the_limit_sinks_only_if_the_next_records_take_further_memory(site):
+    """Large texts do not fit into what small records have freed."""
+    pi = await start(site)
+    assert await flood(pi, 100) == 100
+    site.memory.set_used(225)
+    limit = 100 + await flood(pi)
+    await site.hears(FULL, SHORT)
+    for used, least, most in ((230, limit - 2, limit), (240, 1, 20)):
+        await site.skip(minutes=11)
+        await site.hears(ENDS)
+        site.memory.set_used(used)
+        assert least <= await flood(pi) <= most
+        await site.hears(FULL)

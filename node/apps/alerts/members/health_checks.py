@@ -22,7 +22,7 @@ from node.apps.alerts.members.health import (
 )
 from node.apps.alerts.plans.plan import TEXT_BYTES_MAX
 from node.inputs.times import utc_time
-from node.replication.capacity import FULL_FIX, NEARLY_FULL, REDIS_FULL_FIX, is_store_full, share_used
+from node.replication.capacity import CAPPED, NEARLY_FULL, REDIS_FULL_FIX, full_fix, is_store_full, share_used
 from node.replication.unsent_posts import describe_loss
 from storage import Store, StoreReader, StoreUnreadable, has_room_for_alarm, journal_of
 from validator import Record
@@ -127,7 +127,8 @@ class StoreCheck:
         if self._warns(used, now):
             self._warning = self._warning or _describe(self._store, now)
             nearly = f"will refuse posts {self._when}: it is nearly full {self._warning}"
-            yield warning_finding(STORE, f"{nearly}; {REDIS_FULL_FIX if self._lacks_redis_ttl else FULL_FIX}")
+            fix = REDIS_FULL_FIX if self._lacks_redis_ttl else full_fix(nearly)
+            yield warning_finding(STORE, f"{nearly}; {fix}")
         else:
             self._warning = ""
 
@@ -162,7 +163,7 @@ def _describe(store: Store, now: Now) -> str:
     held = store.statistics()
     by_count = held.records / held.records_max >= min(held.bytes / held.bytes_max, 1)
     limit = f"--records-max {held.records_max}" if by_count else f"--bytes-max {held.bytes_max}"
-    text = "(it needs more memory, or --data-dir)" if held.is_capped else f"({limit})"
+    text = CAPPED if held.is_capped else f"({limit})"
     sample = _sample(store, now.wall_ms)
     if len(sample) < min(held.records, _SAMPLE_RECORDS_MIN):
         return text

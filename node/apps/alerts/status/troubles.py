@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from node.apps.alerts.members.health import STORE, UNSENT, WARNING, NodeTrouble, has_own_fix
-from node.replication.capacity import FULL_FIX, REDIS_FULL_FIX
+from node.replication.capacity import REDIS_FULL_FIX, full_fix
 from node.replication.unsent_posts import loss_fix
 from node.schema.notify import WarningView
 
@@ -20,7 +20,7 @@ def trouble_warning(name: str, trouble: NodeTrouble) -> WarningView:
     if (has_own_fix(trouble) or text.endswith(REDIS_FULL_FIX)) and "; " in text:
         text, _, fix = text.rpartition("; ")
     elif trouble.kind == STORE:
-        fix = FULL_FIX
+        fix = full_fix(text)
     elif trouble.kind.startswith(UNSENT):
         fix = loss_fix(name)
     return WarningView(f"{name} {text}", fix)
