@@ -6,8 +6,9 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from threading import Thread
 
 import pytest
+import trio
 
-from node.apps.files.targets import notes
+from node.apps.files.targets import notes, queues
 from tests.routines.site import routine
 
 FAILS = "pi has a failing target"
@@ -57,7 +58,7 @@ async def test_a_target_gets_each_file_once_after_refusals_and_restarts(site, ta
         assert await upload(pi, "report", text) == 201
         await site.wait(5)
     await pi.shows()
-    await site.wait(50)
+    await site.wait(60)  # The first attempt after a minute comes at 63 s.
     await pi.shows(CANNOT, fails=FAILS)
     await site.hears(f"the target answered {status}")
     assert target.attempts < 10
@@ -153,3 +154,48 @@ async def test_an_upload_fails_while_the_disk_cannot_note_it_for_the_target(site
         assert b"not-durable" in (await pi.ask("PUT", "/v1/files/a", "text")).body
     assert (await pi.ask("PUT", "/v1/files/a", "text")).status == 200
     assert [note.id for note in notes.read_notes(pi.data_dir / "targets.jsonl")[1]] == ["a"]
+
+
+@pytest.mark.parametrize("conflict", ["with the target", "without it"])
+@routine
+async def test_an_owed_file_that_loses_its_id_is_sent_once(site, target, conflict):
+    nas = await site.start("nas", down_after="off")
+    pi = await site.start("pi", target=f"{target.url}/a", down_after="off")
+    await pi.stop()
+    assert (await nas.ask("PUT", "/v1/files/report", "earlier")).status == 201
+    await nas.stop()
+    await pi.start()
+    target.status = 500
+    assert (await pi.ask("PUT", "/v1/files/report", "owed")).status == 201
+    if conflict == "without it":  # This is like a conflict in the moments around a restart.
+        await pi.restart(target=None)
+    await nas.start()
+    await site.until(lambda: len(pi.node.files.living()) == 2, "the owed file is a version")
+    await site.wait(10)
+    await pi.stop()
+    target.status = 200
+    for _ in range(2):
+        await pi.restart(target=f"{target.url}/a")
+        await site.wait(10)
+    assert target.got == {"/a": ["owed"]}
+
+
+@pytest.mark.alarm(silent="target")
+@routine
+async def test_one_refusal_is_no_trouble_while_a_slow_target_works_off_its_queue(site, target, monkeypatch):
+    deliver = queues._Queue._deliver
+
+    async def slowly(queue, file):
+        await trio.sleep(20)
+        await deliver(queue, file)
+
+    monkeypatch.setattr(queues._Queue, "_deliver", slowly)
+    pi = await site.start("pi", target=f"{target.url}/a")
+    target.refusals["a"] = 500
+    for name in "abcdef":
+        assert await upload(pi, name, name) == 201
+    await site.until(lambda: target.attempts, "the target refuses a file")
+    target.refusals.clear()
+    await site.wait(80)
+    await pi.shows()
+    await site.until(lambda: target.got == {"/a": list("bcdefa")}, "the target has all files")
