@@ -76,3 +76,33 @@ async def test_an_unchanged_upload_renews_the_file_after_half_its_life(site):
     assert [await repeat(), await repeat()] == [201, 200]
     await site.skip(hours=20)
     assert (await pi.ask("GET", "/v1/files/daily")).body == b"same"
+
+
+@routine
+async def test_such_a_copy_gives_way_after_the_uploader_has_left_unless_it_is_the_last(site):
+    pi, shop, till = [await site.start(name, files_max=100_000, **NO_DISK) for name in ("pi", "shop", "till")]
+    assert await upload(pi, "a", 60_000) == 201
+    await site.until(lambda: whole(shop) == whole(till) == {"a"}, "both have a copy")
+    await pi.stop()
+    await site.wait(5)
+    assert {await upload(shop, "own", 90_000), await upload(till, "more", 90_000)} == {201, 507}
+    assert "a" in whole(shop) | whole(till)
+    assert (await till.ask("DELETE", "/v1/files/a")).status == 200
+
+
+@routine
+async def test_copies_of_tiny_files_count_with_their_blocks(site, monkeypatch):
+    pi = await site.start("pi", **NO_DISK)
+    shop = await site.start("shop", **NO_DISK)
+    store = shop.node.files.copies.blob_store
+
+    def disk():
+        sizes = [path.stat().st_size for path in store.new_folder("x").parent.glob("*/bytes")]
+        return DiskSpace(bytes=300_000, free_bytes=300_000 - sum(max(size, 8_192) for size in sizes))
+
+    monkeypatch.setattr(store, "_disk", disk)
+    for number in range(20):
+        assert await upload(pi, f"tiny{number}", 10) == 201
+    await site.wait(12)
+    assert 0 < 300_000 - disk().free_bytes <= 300_000 // 4
+    assert await upload(shop, "own", 260_000) == 201

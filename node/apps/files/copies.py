@@ -88,6 +88,7 @@ class Copies:
         keep_all: bool,
         is_named: Callable[[bytes], bool] = lambda content: False,
         stands_in: Callable[[], bool] = lambda: False,
+        node_id: bytes = b"",
     ) -> None:
         self.contents: dict[bytes, Content] = {}
         self.blob_store = blob_store
@@ -99,6 +100,7 @@ class Copies:
         self._changed_together: list[bytes] | None = None  # for `on_whole`, inside `together`
         self._keep_all = keep_all
         self._stands_in = stands_in
+        self._node_id = node_id
         # Evictable copies with their `used_s`, the newest first. One scan serves many evictions.
         self._spare: list[tuple[float, Content]] = []
         self._threads = trio.CapacityLimiter(DISK_THREADS_MAX)
@@ -246,13 +248,13 @@ class Copies:
 
     def grant(self, reservation: Reservation, size: int, blobs: int = 1) -> None:
         """Resize a reservation, evicting on-demand copies, least recently used first. Raises NoSpace."""
-        if not self._keep_all:
-            over_quota, over_disk = self.blob_store.excess(size - reservation.size, blobs)
-            lack, at_once = max(over_quota, over_disk), over_disk > 0
-            if lack > 0 and not self._evict(lack, reservation, at_once):
+        # What an eviction frees on the disk is an upper bound, so measure again after each round.
+        while not self._keep_all and max(lack := self.blob_store.excess(size - reservation.size, blobs)) > 0:
+            if not self._evict(*lack, reservation):
                 spare = [(c.used_s, c) for c in self.contents.values() if self._can_go(c)]
                 self._spare = sorted(spare, key=lambda entry: entry[0], reverse=True)
-                self._evict(lack, reservation, at_once)
+                if not self._evict(*lack, reservation):
+                    break
         try:
             self.blob_store.grant(reservation, size, blobs)
         except NoSpace as error:
@@ -262,26 +264,33 @@ class Copies:
                 f"{error}; {self.kept.size} bytes are kept for records that are only in the journal"
             ) from None
 
-    def _evict(self, lack: int, but: Reservation, at_once: bool) -> bool:
-        """Free `lack` bytes from the end of `_spare`, or nothing if it has too few.
+    def _evict(self, over_quota: int, over_disk: int, but: Reservation) -> bool:
+        """Free that many bytes from the end of `_spare`, or nothing if it has too few.
 
-        `at_once` blocks until they are deleted, because the disk counts them until then.
+        If the disk lacks room, this blocks until they are deleted, because the disk counts them until then.
         """
         chosen: list[Content] = []
-        while lack > 0 and self._spare:
+        at_once, overhead = over_disk > 0, self.blob_store.blob_overhead
+        while max(over_quota, over_disk) > 0 and self._spare:
             used_s, content = self._spare.pop()
             if content.used_s == used_s and content.reservation is not but and self._can_go(content):
                 chosen.append(content)
-                lack -= content.reservation.size
-        for content in chosen if lack <= 0 else ():
+                over_quota -= content.reservation.size
+                over_disk -= content.reservation.size + overhead
+        is_enough = max(over_quota, over_disk) <= 0
+        for content in chosen if is_enough else ():
             if at_once and content.blob is not None:
                 content.blob.remove()
             self._discard(content)
             self._hold(content, ON_DEMAND, 0)
-        return lack <= 0
+        return is_enough
 
     def _can_go(self, content: Content) -> bool:
-        """A copy is evictable if nobody needs it and another node keeps the file."""
+        """A copy is evictable if nobody needs it and another node keeps the file.
+
+        Of the nodes that stand in, only one must stay with a file. All agree on it by a hash, so they cannot
+        evict the last copies at the same time. A part of a file that nobody can complete may go too.
+        """
         availability = content.availability
         if (
             content.blob is None
@@ -291,7 +300,15 @@ class Copies:
         ):
             return False
         others = (*map(availability.report, availability.peers), *self._swarm.far(availability))
-        return any(other.state == COMPLETE and other.keeps for other in others)
+        holders = [other for other in others if other.state == COMPLETE]
+        if any(other.keeps for other in holders):
+            return True
+        if not self._stands_in():
+            return False
+        if availability.state != COMPLETE:
+            return bool(holders or availability.lost)
+        own = sha256(availability.content + self._node_id).digest()
+        return any(sha256(availability.content + other.node).digest() < own for other in holders)
 
     async def retry(self) -> int | None:
         """Retry the files that did not fit. Return the size of the smallest that still does not, if any."""
