@@ -38,7 +38,8 @@ async def test_a_store_that_stays_nearly_full_warns_until_its_limit_is_raised(si
 @routine
 async def test_a_full_store_rings_until_its_limit_is_raised(site):
     pi = await site.start("pi", records_max=200)
-    await post(pi, 250)
+    for count in (150, *[1] * 60):  # A batch without ids is stored only if all of it fits.
+        await post(pi, count)
     await pi.shows("posts are refused: the store is full", FULL, fails="pi refuses posts")
     await site.hears(FULL)
     await pi.restart(records_max=400)
