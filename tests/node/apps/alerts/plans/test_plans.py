@@ -60,21 +60,25 @@ def test_only_a_late_report_says_that_it_is_back():
 
 
 @pytest.mark.parametrize(
-    "end",
+    ("back", "end"),
     [
-        lambda a, plan: a.plans.cancel(NAME),
-        lambda a, plan: a.admission.retract(plan.id, None, a.wall_ms),
-        lambda a, plan: a.admission.submit_many(
-            [PostedRecord("ok", "backups/1", attributes={"series": "nightly"})], a.wall_ms
+        ("back", lambda a, plan: a.plans.cancel(NAME)),
+        ("", lambda a, plan: a.plans.cancel(NAME)),
+        ("", lambda a, plan: a.admission.retract(plan.id, None, a.wall_ms)),
+        (
+            "",
+            lambda a, plan: a.admission.submit_many(
+                [PostedRecord("ok", "backups/1", attributes={"series": "nightly"})], a.wall_ms
+            ),
         ),
     ],
-    ids=["cancel", "retraction", "value"],
+    ids=["cancel-of-a-check", "cancel", "retraction", "value"],
 )
-def test_an_ended_plan_stays_ended_for_a_node_that_returns_days_later(end):
+def test_an_ended_plan_stays_ended_for_a_node_that_returns_days_later(back, end):
     a, away = Host(), Host()
-    plan, records, _ = a.expect(3 * TTL_MS)
-    away.take(*records)
-    end(a, plan)
+    made = a.plans.schedule(NAME, PostedRecord("alarm"), a.wall_ms + 3 * TTL_MS, back)
+    away.take(*made.records)
+    end(a, made.plan)
     for _ in range(71):
         a.tick(HOUR_MS)
     away.wall_ms = a.wall_ms
@@ -135,7 +139,7 @@ def test_a_node_that_stays_alone_rings_after_a_minute():
 @pytest.mark.parametrize(("gap_ms", "shown"), [(MINUTE_MS - 1, []), (MINUTE_MS + 1, ["alarm"])])
 def test_the_alarm_of_a_cut_off_node_is_withdrawn_only_if_it_is_false(gap_ms, shown):
     a, cut = Host(), Host()
-    cut.take(*a.expect().records)
+    cut.take(*a.plans.schedule(NAME, PostedRecord("alarm"), a.wall_ms + MINUTE_MS).records)
     for _ in range(3):
         a.wall_ms += gap_ms
         a.plans.schedule(NAME, PostedRecord("alarm"), a.wall_ms + MINUTE_MS)
