@@ -45,3 +45,18 @@ async def test_a_full_store_rings_until_its_limit_is_raised(site):
     await pi.restart(records_max=400)
     await site.hears("pi has room for posts again")
     await pi.shows()
+
+
+@pytest.mark.alarm(rings="store", silent="store", ends="store")
+@routine
+async def test_a_store_that_stops_short_of_its_limit_rings_once_it_refuses_a_batch(site):
+    pi = await site.start("pi", records_max=200)
+    await post(pi, 250)  # The store is empty, so the batch is at fault.
+    await site.hears()
+    await post(pi, 185)
+    await site.hears()
+    await post(pi, 20)
+    await site.hears(FULL)
+    await pi.restart(records_max=400)
+    await site.hears("pi has room for posts again")
+    await pi.shows()

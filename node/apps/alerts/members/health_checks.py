@@ -92,17 +92,27 @@ class StoreCheck:
     """Finds a full store and a nearly full one, each with hysteresis.
 
     Args:
+        oversized_batches: counts the batches that did not fit. Their sender leaves the store short of its
+            limit for good, so a nearly full store that has refused one counts as full.
         lacks_redis_ttl: the node has a Redis port without `--redis-ttl`. Only the node itself knows that, so
             the text of a full store then ends with the fix, as that of a warning always does.
     """
 
     def __init__(
-        self, health: Health, store: Store, clock: Callable[[], Now], *, lacks_redis_ttl: bool = False
+        self,
+        health: Health,
+        store: Store,
+        clock: Callable[[], Now],
+        oversized_batches: Callable[[], int],
+        *,
+        lacks_redis_ttl: bool = False,
     ) -> None:
         self._lacks_redis_ttl = lacks_redis_ttl
         self._health = health
         self._store = store
         self._clock = clock
+        self._oversized_batches = oversized_batches
+        self._batches_seen = 0
         self._full_s = -inf  # when the store was last seen full
         self._text = ""  # empty while there is no trouble
         self._nearly_full_s = inf  # since when the store has been nearly full
@@ -114,7 +124,8 @@ class StoreCheck:
         held, now = self._store.statistics(), self._clock()
         amounts = held.records, held.records_max, held.bytes, held.bytes_max
         is_full, used = is_store_full(*amounts), share_used(*amounts)
-        if is_full:
+        seen, self._batches_seen = self._batches_seen, self._oversized_batches()
+        if is_full or (self._batches_seen > seen and used >= RELIEF_SHARE):
             self._full_s = now.s
             self._text = self._text or f"refuses posts: its store is full {_describe(self._store, now)}"
         elif used < RELIEF_SHARE or now.s >= self._full_s + CALM_S:

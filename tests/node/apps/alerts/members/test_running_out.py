@@ -201,7 +201,7 @@ def test_if_two_nodes_name_a_token_at_once_one_withdraws_before_anything_is_sent
 def test_a_store_warns_after_ten_minutes_above_90_percent_and_until_it_is_below_85(world, monkeypatch):
     def start():
         health = world.start()
-        health.checks.append(StoreCheck(health, store, world.now, lacks_redis_ttl=True))
+        health.checks.append(StoreCheck(health, store, world.now, lambda: 0, lacks_redis_ttl=True))
         return health
 
     def at(minutes, records):
@@ -209,7 +209,7 @@ def test_a_store_warns_after_ten_minutes_above_90_percent_and_until_it_is_below_
         return world.on(minutes * MINUTE, node)
 
     store = open_store(86_400_000, StoreLimits(100, 10**6))
-    limits = {"records_max": 100, "bytes": 0, "bytes_max": 10**6}
+    limits = {"records_max": 100, "bytes": 0, "bytes_max": 10**6, "is_capped": False}
     node = start()
     quiet = [(0, 80), (60, 80), (61, 95), (70, 89), (71, 95), (80, 95)]
     assert not any(at(*each) for each in quiet)
