@@ -21,6 +21,9 @@ WAITING_BYTES_MAX: Final = 64 * 1024 * 1024
 _BATCH_MAX: Final = 500
 _BATCH_BYTES: Final = 256 * 1024
 
+# mosquitto's default `max_queued_messages`, less some room for packets that are not messages.
+_UNSENT_MAX: Final = 900
+
 # The identifier of every shared subscription.
 _SHARED: Final = 1
 
@@ -128,6 +131,34 @@ class Backlog:
     def _settle(self, delivery: Delivery) -> None:
         if self._acknowledge(delivery) and self._unacknowledged.get(delivery.mid) is delivery:
             del self._unacknowledged[delivery.mid]
+
+
+class Burst:
+    """Tells when a connection may lack messages that the broker counts as sent.
+
+    mosquitto drops each packet for a client while 1,000 others wait for the socket. It keeps such a message,
+    but sends it again only on the next connection. So a drop shows only after that many messages,
+    as a pause or as a gap in the packet ids.
+    """
+
+    def __init__(self) -> None:
+        self._messages = 0
+        self._at_pause = 0  # `_messages` at the last pause
+        self._mid = 0
+        self._has_gap = False
+
+    def count(self, mid: int) -> None:
+        """Note a message with QoS 1."""
+        self._has_gap |= self._messages >= _UNSENT_MAX and mid != self._mid % 0xFFFF + 1
+        self._messages += 1
+        self._mid = mid
+
+    def may_lack(self, *, is_over: bool) -> bool:
+        """`is_over` notes that the messages have paused."""
+        if is_over and self._messages - self._at_pause < _UNSENT_MAX:
+            self._at_pause = self._messages
+            return self._has_gap
+        return self._has_gap or is_over
 
 
 def identifier_of(topic_filter: str) -> int:

@@ -1,5 +1,7 @@
 """paho, without the cases in which one message makes it reconnect and repeat that message for ever."""
 
+import socket
+
 from paho.mqtt import client as paho
 from paho.mqtt import properties
 from paho.mqtt.enums import CallbackAPIVersion
@@ -18,6 +20,27 @@ class MqttClient(paho.Client):
                 if code >= 0x80 and PacketTypes.PUBACK not in packets:
                     packets.append(PacketTypes.PUBACK)
         properties.readUTF = _read_text
+        self._replaced: socket.socket | None = None
+
+    def replace_connection(self) -> None:
+        """Connect anew, from a callback. Raises OSError.
+
+        The old connection stays open until `close_replaced`, as a broker keeps less for an absent client.
+        """
+        if isinstance(old := self.socket(), socket.socket):
+            self._replaced = socket.fromfd(old.fileno(), old.family, old.type)
+        try:
+            self.reconnect()
+        except OSError:
+            self.close_replaced()
+            raise
+
+    def close_replaced(self) -> bool:
+        """Call this when the new connection is up or has failed. Return whether it replaces another."""
+        replaced, self._replaced = self._replaced, None
+        if replaced:
+            replaced.close()
+        return replaced is not None
 
     def forget_unacknowledged(self) -> None:
         """Call this in `on_connect`, so that paho does not send the messages of the last connection again."""

@@ -3,6 +3,7 @@
 import signal
 import subprocess
 import threading
+from contextlib import ExitStack
 
 import pytest
 
@@ -10,6 +11,7 @@ from dayfly.bridges.mqtt_backlog import (
     WAITING_BYTES_MAX,
     WAITING_MAX,
     Backlog,
+    Burst,
     Delivery,
     Overlaps,
     identifier_of,
@@ -59,6 +61,47 @@ def test_a_burst_and_the_restart_of_a_node_lose_nothing(tmp_path):
         sent = burst(port, "a/restart", 3000)
         node.start().wait_ready()
         assert sent == stored(node, port, "a/restart")
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_burst_that_overflows_the_socket_is_stored_once(tmp_path, restarts):
+    """mosquitto drops the packets that its socket does not take, and sends them on the next connection."""
+    port = free_port()
+    with broker(tmp_path, port), lone_node() as node, ExitStack() as stack:
+        bridge = stack.enter_context(carrying(node, port, "a/#", "--in"))
+        bridge.wait_for("carrying")
+        bridge.process.send_signal(signal.SIGSTOP)
+        publish(port, "a/same", b"x" * 4000, "--repeat", "4000")
+        bridge.process.send_signal(signal.SIGKILL if restarts else signal.SIGCONT)
+        if restarts:
+            bridge = stack.enter_context(carrying(node, port, "a/#", "--in"))
+        wait_until(lambda: node.records >= 4000, "all are records")
+        assert len(stored(node, port, "a/same")) == 4000
+        assert "broker" not in bridge.log.read_text()
+
+
+@pytest.mark.parametrize(
+    ("mids", "lacks"),
+    [
+        ([1, 5], [False, False]),
+        (range(1, 1001), [False, True]),
+        ([*range(64_000, 65_536), 1], [False, True]),
+        ([*range(1, 1001), 1002], [True, True]),
+    ],
+)
+def test_messages_may_be_lacking_after_a_long_run_that_ends_in_a_gap_or_a_pause(mids, lacks):
+    run = Burst()
+    for mid in mids:
+        run.count(mid)
+    assert [run.may_lack(is_over=is_over) for is_over in (False, True)] == lacks
+
+
+def test_a_trickle_needs_no_new_connection():
+    run = Burst()
+    for mid in range(1, 2000):
+        run.count(mid)
+        assert not run.may_lack(is_over=True)
 
 
 @pytest.mark.heavy
