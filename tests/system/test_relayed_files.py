@@ -130,7 +130,8 @@ def test_a_server_without_files_is_named_and_so_is_its_absence(tmp_path: Path) -
 @pytest.mark.heavy
 def test_a_reader_waits_while_the_server_fetches_over_a_slow_uplink() -> None:
     with cluster() as c:
-        _, a, laptop = hub(c, (), a=("--file-rate", "500kB"), laptop=())
+        on_demand = ("--files", "on-demand")  # With `auto`, they would fetch before anybody reads.
+        _, a, laptop = hub(c, on_demand, a=("--file-rate", "500kB"), laptop=on_demand)
         a.ask("PUT", "/v1/files/smaller?wait=all&timeout=0s", noise(3 * MIB))  # takes the uplink for 6 s
         put(a, "slow", data := noise(4 * MIB))
         wait_state(laptop, "slow", "on-demand")
