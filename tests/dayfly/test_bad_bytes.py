@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+import zlib
 from random import Random
 from urllib.parse import quote
 
@@ -74,6 +75,15 @@ def test_a_text_on_the_routes_of_ntfy_goes_out_with_a_warning(node, path, body, 
     answer = node.ask("POST", path, body, **headers).json()
     assert answer[field] == KEPT
     assert "some characters were replaced" in answer["warning"]
+
+
+@pytest.mark.parametrize("start", [b"x^2 ", b"x\xda "])
+@pytest.mark.parametrize("headers", [{"attach": "http://files.invalid/a"}, {"delay": "1h"}])
+def test_a_text_that_begins_like_compressed_data_goes_out(node, start, headers):
+    answer = node.ask("POST", "/t", start + SENT, **headers)
+    assert answer.status == 200
+    assert answer.json()["message"].endswith(KEPT)
+    assert node.ask("POST", "/t", zlib.compress(b"disk full", 5), **headers).status == 400
 
 
 def test_a_plain_body_becomes_an_attachment_as_in_ntfy(node):
