@@ -154,6 +154,17 @@ def test_a_login_or_a_private_set_up_wins_over_a_demo(tmp_path, monkeypatch):
         assert default_node.has_other_node()
 
 
+def test_a_login_wins_over_a_demo_on_the_port_of_a_private_set_up(tmp_path, monkeypatch, capsys):
+    write_logins([Login("https://desk:8080", "token")])
+    with impostor(lambda _: b'{"cluster": "demo-1"}') as (url, _):
+        monkeypatch.setattr(default_node, "NODE_DEFAULT", url)
+        set_up(tmp_path, url)
+        assert default_node.usual_node() == "https://desk:8080"
+        assert "a demo has the port of your node" in capsys.readouterr().err
+    assert default_node.usual_node() == url
+    assert default_node.has_other_node()  # A demo asks this before it starts.
+
+
 def test_a_token_that_may_only_post_logs_in(tmp_path, monkeypatch):
     made = run("token", "hash", "backup", "--post", "backups/")
     (tokens := tmp_path / "tokens").write_text(made.stdout)
