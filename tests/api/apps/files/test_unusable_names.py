@@ -38,3 +38,8 @@ def test_the_list_of_files_does_not_select_by_name(node):
 def test_a_stream_does_not_select_the_newest_values(node):
     answer = node.ask("GET", "/v1/stream?newest=1&keepalive=0")  # With this interval, no stream can hang.
     assert (answer.status, "`newest`" in answer.body.decode()) == (400, True)
+
+
+def test_the_signature_of_a_file_is_not_taken_from_the_url(node):
+    answer = node.ask("PUT", "/v1/files/signed?signature=00", b"x")
+    assert (answer.status, "Dayfly-Signature" in answer.body.decode()) == (400, True)
