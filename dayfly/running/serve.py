@@ -8,7 +8,6 @@ may first wait for those peers (`HandOver`).
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from math import inf
 from pathlib import Path
 from typing import Protocol
 
@@ -167,18 +166,19 @@ async def _run(node: Node, host: Host) -> float:
         await host.stopping.wait()
         announce_stop(node)
         node.waiters.close()
-        nursery.cancel_scope.deadline = trio.current_time() + NODE_STOP_S
-        await finish(node.forwarder)
-        await http_stopped.wait()
+        deadline = trio.current_time() + NODE_STOP_S
+        with trio.move_on_at(deadline):
+            await finish(node.forwarder)
+            await http_stopped.wait()
         if hand_over is not None:
-            left_s = nursery.cancel_scope.deadline - trio.current_time()
-            nursery.cancel_scope.deadline = inf
+            began_s = trio.current_time()
             has_given_up = not await _hand_over(node, hand_over)
-            nursery.cancel_scope.deadline = trio.current_time() + left_s
+            deadline += trio.current_time() - began_s
+        nursery.cancel_scope.deadline = deadline
         node.close()
     if has_given_up:
         raise RecordsAbandoned
-    return nursery.cancel_scope.deadline
+    return deadline
 
 
 async def _hand_over(node: Node, hand_over: HandOver) -> bool:

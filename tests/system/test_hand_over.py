@@ -14,11 +14,12 @@ MAY_BE_LOST = "records that only this node held may be lost"
 
 
 @pytest.fixture
-def pair():
-    """Yield two nodes, and the relay that is their only link."""
+def pair(request):
+    """Yield two nodes, and the relay that is their only link. A parameter sets constants of the first."""
     port = free_port()
     with cluster() as nodes, relay_to(port) as relay:
         peer = nodes.add("--peer", f"127.0.0.1:{port}", multicast=False).wait_ready()
+        nodes.constants |= getattr(request, "param", {})
         node = nodes.add("--join", relay.url.partition("//")[2], multicast=False)
         nodes.wait_linked()
         yield node, peer, relay
@@ -32,6 +33,12 @@ def exit_code(node):
     return node.process.wait(timeout=60)
 
 
+@pytest.mark.parametrize(
+    "pair",
+    [{}, {"dayfly.running.serve.NODE_STOP_S": 0.0}],
+    ids=["usual", "clients-use-up-the-time"],
+    indirect=True,
+)
 def test_the_stop_waits_until_the_peer_has_all_records(pair):
     node, peer, relay = pair
     relay.bytes_per_s = 800_000
