@@ -35,9 +35,15 @@ def test_the_list_of_files_does_not_select_by_name(node):
     assert (answer.status, "`name`" in answer.body.decode()) == (400, True)
 
 
-def test_a_stream_does_not_select_the_newest_values(node):
-    answer = node.ask("GET", "/v1/stream?newest=1&keepalive=0")  # With this interval, no stream can hang.
-    assert (answer.status, "`newest`" in answer.body.decode()) == (400, True)
+@pytest.mark.parametrize("parameter", ["newest=1", "loose=1", "search=0", "before=now", "limit=5"])
+def test_a_stream_refuses_what_only_a_list_can_follow(node, parameter):
+    answer = node.ask("GET", f"/v1/stream?{parameter}&keepalive=0")  # With this interval, no stream can hang.
+    assert (answer.status, f"`{parameter.partition('=')[0]}`" in answer.body.decode()) == (400, True)
+
+
+def test_a_stream_takes_these_names_if_they_ask_for_nothing(node):
+    answer = node.ask("GET", "/v1/stream?newest=0&loose=0&search=&before=&limit=&keepalive=0")
+    assert answer.json()["detail"].startswith("keepalive=")
 
 
 def test_the_signature_of_a_file_is_not_taken_from_the_url(node):
