@@ -23,6 +23,7 @@ _BATCH_BYTES: Final = 256 * 1024
 
 # mosquitto's default `max_queued_messages`, less some room for packets that are not messages.
 _UNSENT_MAX: Final = 900
+_MESSAGES_PER_PROBE: Final = 300
 
 # The identifier of every shared subscription.
 _SHARED: Final = 1
@@ -137,28 +138,42 @@ class Burst:
     """Tells when a connection may lack messages that the broker counts as sent.
 
     mosquitto drops each packet for a client while 1,000 others wait for the socket. It keeps such a message,
-    but sends it again only on the next connection. So a drop shows only after that many messages,
-    as a pause or as a gap in the packet ids.
+    but sends it again only on the next connection. The answer to a probe comes behind all that waits. So no
+    more can have waited than arrive between one probe and the answer to the next.
+
+    `probe` sends a request that changes nothing, and returns its packet id.
     """
 
-    def __init__(self) -> None:
-        self._messages = 0
-        self._at_pause = 0  # `_messages` at the last pause
+    def __init__(self, probe: Callable[[], int | None]) -> None:
+        self._probe = probe
+        self._probe_mid: int | None = None
+        self._messages = 0  # since the last answered probe was sent
+        self._at_probe = 0  # `_messages` when the unanswered one was sent
+        self._is_overrun = False
         self._mid = 0
         self._has_gap = False
 
     def count(self, mid: int) -> None:
-        """Note a message with QoS 1."""
-        self._has_gap |= self._messages >= _UNSENT_MAX and mid != self._mid % 0xFFFF + 1
+        """Note a message. With QoS 0, its packet id is 0."""
         self._messages += 1
-        self._mid = mid
+        self._is_overrun |= self._messages >= _UNSENT_MAX
+        if mid:
+            self._has_gap |= self._is_overrun and mid != self._mid % 0xFFFF + 1
+            self._mid = mid
+        if self._probe_mid is None and self._messages >= _MESSAGES_PER_PROBE:
+            self._probe_mid, self._at_probe = self._probe(), self._messages
+
+    def take_answer(self, mid: int) -> bool:
+        """Note an answer of the broker, and return whether it is the probe's."""
+        if mid != self._probe_mid:
+            return False
+        self._probe_mid = None
+        self._messages -= self._at_probe
+        return True
 
     def may_lack(self, *, is_over: bool) -> bool:
-        """`is_over` notes that the messages have paused."""
-        if is_over and self._messages - self._at_pause < _UNSENT_MAX:
-            self._at_pause = self._messages
-            return self._has_gap
-        return self._has_gap or is_over
+        """`is_over` says that the messages have paused. Until then, only a gap in the packet ids counts."""
+        return self._has_gap or (self._is_overrun and is_over)
 
 
 def identifier_of(topic_filter: str) -> int:

@@ -88,20 +88,40 @@ def test_a_burst_that_overflows_the_socket_is_stored_once(tmp_path, restarts):
         (range(1, 1001), [False, True]),
         ([*range(64_000, 65_536), 1], [False, True]),
         ([*range(1, 1001), 1002], [True, True]),
+        ([1, *[0] * 1000, 2], [False, True]),
+        ([1, *[0] * 1000, 3], [True, True]),
     ],
 )
 def test_messages_may_be_lacking_after_a_long_run_that_ends_in_a_gap_or_a_pause(mids, lacks):
-    run = Burst()
+    run = Burst(lambda: 7)
     for mid in mids:
         run.count(mid)
     assert [run.may_lack(is_over=is_over) for is_over in (False, True)] == lacks
 
 
-def test_a_trickle_needs_no_new_connection():
-    run = Burst()
-    for mid in range(1, 2000):
-        run.count(mid)
-        assert not run.may_lack(is_over=True)
+@pytest.mark.parametrize(("waiting", "lacks"), [(0, False), (200, False), (500, True)])
+def test_a_stream_needs_a_new_connection_only_if_many_messages_wait_in_the_broker(waiting, lacks):
+    answers_at = []
+    run = Burst(lambda: answers_at.append(number + waiting) or 7)
+    for number in range(5000):
+        run.count(number % 10 + 1)  # A broker may use a packet id again at once.
+        if number in answers_at:
+            assert run.take_answer(7)
+    assert not run.take_answer(8)
+    assert run.may_lack(is_over=True) == lacks
+
+
+@pytest.mark.heavy
+def test_a_flood_with_qos_0_costs_no_message_with_qos_1(tmp_path):
+    port = free_port()
+    with broker(tmp_path, port), lone_node() as node, carrying(node, port, "a/#", "--in") as bridge:
+        bridge.wait_for("carrying")
+        bridge.process.send_signal(signal.SIGSTOP)
+        publish(port, "a/flood", b"x" * 4000, "-q", "0", "--repeat", "4000")
+        sent = burst(port, "a/kept", 20)
+        bridge.process.send_signal(signal.SIGCONT)
+        wait_until(lambda: len(texts(node, "a/kept/")) >= len(sent), "all are records")
+        assert sorted(stored(node, port, "a/kept")) == sorted(sent)
 
 
 @pytest.mark.heavy
