@@ -7,6 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from dayfly.bridges.mqtt import Broker, MqttBridge
 from dayfly.bridges.mqtt_backlog import (
     WAITING_BYTES_MAX,
     WAITING_MAX,
@@ -122,6 +123,28 @@ def test_a_flood_with_qos_0_costs_no_message_with_qos_1(tmp_path):
         bridge.process.send_signal(signal.SIGCONT)
         wait_until(lambda: len(texts(node, "a/kept/")) >= len(sent), "all are records")
         assert sorted(stored(node, port, "a/kept")) == sorted(sent)
+
+
+def test_a_stream_that_never_pauses_does_not_put_off_the_new_connection(monkeypatch):
+    """The packet ids would wrap, and a new message's acknowledgement would then count for a dropped one."""
+    bridge = MqttBridge(Broker("127.0.0.1", 1, None, "", "", "test"), ["a"], None, None, print)
+    bridge._up.set()
+    for mid in [*range(1, 1001), 1002]:
+        bridge._connection.burst.count(mid)
+    mids = iter(range(1003, 1010))
+
+    def arrive(*_):
+        bridge._backlog.put(Delivery(next(mids), 1, 0, None))
+
+    def probe():
+        raise InterruptedError
+
+    monkeypatch.setattr(bridge, "_post", arrive)
+    monkeypatch.setattr(bridge, "_probe", probe)
+    arrive()
+    with pytest.raises(InterruptedError):
+        bridge.carry_in(None)
+    assert not bridge._acknowledge(Delivery(1, 1, 0, bridge._connection))  # It might not arrive.
 
 
 @pytest.mark.heavy
