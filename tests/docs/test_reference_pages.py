@@ -72,7 +72,7 @@ def nas(tmp_path):
 def test_the_examples_of_checks_print_what_they_show(tmp_path):
     with closed_cluster(tmp_path, "nas") as (nas,):
         consoles = blocks("checks", "console", {":8080": f":{nas.port}"})
-        assert [assert_prints_what_it_shows(console, nas) for console in consoles] == [0] * 6
+        assert [assert_prints_what_it_shows(console, nas) for console in consoles] == [0] * 5
         assert '"resumed":1' in nas.type('curl -u ":$token" -X DELETE "$api/pauses/jobs/"')
         query = "cron=30+2+*+*+1-5&tz=Europe/Berlin"
         defined = nas.type(f'curl -u ":$token" -X PUT -d "no export" "$api/series/jobs/export?{query}"')
