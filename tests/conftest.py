@@ -75,6 +75,7 @@ IN_CI = os.environ.get("CI", "") not in ("", "0", "false")
 HEAVY_IMPORTS = {
     "dashboard": "playwright",
     "deploy/test_proxy.py": "playwright",
+    "node/apps/alerts/notify/test_late_mail.py": "aiosmtpd",
     "node/apps/alerts/notify/test_real_receivers.py": "aiosmtpd",
     "node/apps/alerts/notify/test_refused_mail.py": "aiosmtpd",
     "node/apps/alerts/notify/test_services.py": "aiosmtpd",
