@@ -61,8 +61,8 @@ def test_a_chatty_sensor_has_one_row_and_costs_few_requests(node, open_tab):
 
 
 def test_long_texts_are_not_fetched_again_by_the_polls(node, open_tab):
-    for query in ("", "in=26h&back=back"):
-        put(node, "backups/log", "long " * 10_000, query)
+    put(node, "backups/log", "long " * 10_000)
+    put(node, "backups/log", "long " * 1_500, "in=26h&back=back")  # A check has at most 8 KiB.
     tab = open_tab(node, width=390)
     has(tab.row("backups/log").locator(".count"), " · 1 value")
     asked = tab.page.evaluate(

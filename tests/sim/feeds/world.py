@@ -113,7 +113,8 @@ class Client:
         self.disconnect()
         self.host, feeds, encoding = host, host.feeds, NdjsonEncoding()
         checkpoint = self.checkpoint if host.knows_checkpoints else ""
-        self.feed = feeds.follow(feeds.position(self.cursor), self.prefix, encoding, checkpoint)
+        position = feeds.position(self.cursor, any_time=True)  # A slow host can be far behind a start.
+        self.feed = feeds.follow(position, self.prefix, encoding, checkpoint)
         self.reader = feeds.open("ndjson", "127.0.0.1")
         self.reader.attach(self.feed)
         self.unread = [encoding.keep_alive(self.feed.cursor)]
