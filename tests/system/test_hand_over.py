@@ -99,7 +99,8 @@ def test_a_node_whose_peer_has_everything_stops_as_usual(pair):
 def test_a_frozen_peer_that_has_agreed_on_everything_does_not_fail_the_stop(pair):
     node, peer, _ = pair
     post(node, 10)
-    settled_s = time.monotonic() + 2.5  # A ping leaves out the records of the last 2 s.
+    # A ping leaves out the records of the last 2 s, and the node notes arrivals twice a second.
+    settled_s = time.monotonic() + 4
 
     def has_agreed():
         since_s, age_s = time.monotonic() - settled_s, node.peers[0]["synced_s"]
