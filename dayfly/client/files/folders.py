@@ -61,7 +61,7 @@ def read_folder(client: Client, prefix: str) -> FolderView:
                 raise NodeUnreachable(f"the response of {response.address.node} broke off")
             return parse_view(bytes(data), prefix)
 
-    return transfer.retry(attempt)
+    return transfer.retry(attempt, is_read=True)
 
 
 def retract_indexes(client: Client, prefix: str, query: Mapping[str, str | None]) -> RetractedIndexes:

@@ -58,6 +58,7 @@ _SILENT = "it has not answered a probe in time"
 class State(IntEnum):
     WELL = auto()  # also a node that was never asked
     RECOVERING = auto()  # It was not well, and has passed one probe since.
+    BEHIND = auto()  # It is fetching a backlog, so it takes writes as well as any, but reads may be stale.
     TROUBLED = auto()  # It answers, but is full or isolated, or refuses posts.
     FAILED = auto()  # It did not answer.
 
@@ -88,8 +89,10 @@ class _Known(msgspec.Struct):
             self.lost_s = -math.inf
             self.doubted_s = math.inf
 
-    def rank(self) -> tuple[State, float]:
+    def rank(self, *, is_write: bool) -> tuple[State, float]:
         """Return the key to sort by. Failed nodes take turns."""
+        if is_write and self.state is State.BEHIND:
+            return State.WELL, 0.0
         return self.state, self.judged_s if self.state is State.FAILED else 0.0
 
 
@@ -109,7 +112,7 @@ class NodeHealth:
             self.resolver.prepare(addresses[0])
         return self.resolver.expand(addresses)
 
-    def order(self, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
+    def order(self, addresses: Sequence[NodeAddress], *, is_write: bool = False) -> list[NodeAddress]:
         """Return the expanded addresses, best first. Start the lookups and probes that are due."""
         self.resolver.renew()  # A probe carries the credentials too.
         expanded = self.resolver.expand(addresses)
@@ -117,17 +120,22 @@ class NodeHealth:
             return expanded
         with self._changed:
             self._recheck(expanded)
-            return sorted(expanded, key=lambda address: self._known[address.label].rank())
+            return sorted(expanded, key=lambda address: self._known[address.label].rank(is_write=is_write))
 
     def best(
-        self, addresses: Sequence[NodeAddress], tried: Collection[NodeAddress] = (), *, in_order: bool = False
+        self,
+        addresses: Sequence[NodeAddress],
+        tried: Collection[NodeAddress] = (),
+        *,
+        in_order: bool = False,
+        is_write: bool = False,
     ) -> NodeAddress | None:
         """Return the best address that was not tried, or with `in_order` the first. This may wait for DNS."""
         self.resolver.renew()
         if tried and all(each in tried for each in self.resolver.expand(addresses)):
             self.resolver.wait(addresses, PROBE_S)
         while True:
-            ranked = self.resolver.expand(addresses) if in_order else self.order(addresses)
+            ranked = self.resolver.expand(addresses) if in_order else self.order(addresses, is_write=is_write)
             best = next((each for each in ranked if each not in tried), None)
             if best is None or not self.resolver.prepare(best):
                 return best
@@ -135,16 +143,16 @@ class NodeHealth:
     def answered(self, address: NodeAddress, trouble: str) -> None:
         """Note a response. `trouble` is what the node has said about itself; empty if it is well."""
         with self._changing():
-            self._set(address, State.TROUBLED if trouble else State.WELL, trouble)
+            self._set(address, _state_of(trouble), trouble)
 
     def began_answer(self, address: NodeAddress, trouble: str) -> None:
         """Like `answered`, but leave the log to `ended_answer`, because the body may still break off."""
         with self._changing():
-            self._known[address.label].set(State.TROUBLED if trouble else State.WELL)
+            self._known[address.label].set(_state_of(trouble))
 
     def ended_answer(self, address: NodeAddress, trouble: str) -> None:
         """Log what `began_answer` has noted, unless the node's state has changed since."""
-        state = State.TROUBLED if trouble else State.WELL
+        state = _state_of(trouble)
         with self._changing():
             if self._known[address.label].state is state and may_log_change():
                 self._note_change(address, state, trouble)
@@ -220,23 +228,25 @@ class NodeHealth:
             return True
 
     def has_better(self, address: NodeAddress, addresses: Sequence[NodeAddress]) -> bool:
-        """Return whether another node is well now. On a fast link, this takes at most `PROBE_S`.
+        """Return whether another node is well now, or only behind while this one is worse.
 
-        It does not wait for nodes that are known to be unwell, so the last survivor serves without delay.
+        On a fast link, this takes at most `PROBE_S`. It does not wait for nodes that are known to be no
+        better, so the last survivor serves without delay.
         """
+        enough = State.BEHIND if self.state(address) > State.BEHIND else State.RECOVERING
         others = self._others(address, addresses)
         began_s = time.monotonic()
 
         def is_well(each: NodeAddress) -> bool:
             known = self._known[each.label]
-            return known.state <= State.RECOVERING and known.heard_s >= began_s
+            return known.state <= enough and known.heard_s >= began_s
 
         def have_ended() -> bool:
             return not any(map(self._is_probed, hopeful))
 
         with self._changing():
             self._recheck(others)
-            hopeful = [each for each in others if self._known[each.label].state <= State.RECOVERING]
+            hopeful = [each for each in others if self._known[each.label].state <= enough]
             self._start_probes(hopeful)
             if not self._changed.wait_for(have_ended, _HEAD_START_S):
                 # This node answers, so its probe shows how slow the link is.
@@ -247,11 +257,12 @@ class NodeHealth:
                 self._fail_unanswered(hopeful, began_s)
             return any(map(is_well, hopeful))
 
-    def check_best(self, addresses: Sequence[NodeAddress]) -> None:
+    def check_best(self, addresses: Sequence[NodeAddress], *, is_write: bool) -> None:
         """Probe the best node, and bring `order` up to date. This is for work that cannot move once begun."""
-        best = self.best(addresses)
+        best = self.best(addresses, is_write=is_write)
         assert best is not None
-        if not self.is_lost(best, addresses) and self.state(best) is State.TROUBLED:
+        unfit = (State.TROUBLED,) if is_write else (State.TROUBLED, State.BEHIND)
+        if not self.is_lost(best, addresses) and self.state(best) in unfit:
             self.has_better(best, addresses)
 
     def _others(self, address: NodeAddress, addresses: Sequence[NodeAddress]) -> list[NodeAddress]:
@@ -335,7 +346,7 @@ class NodeHealth:
         finally:
             with self._changing():
                 known = self._known[address.label]
-                if state is State.WELL and known.state > State.RECOVERING:
+                if state is State.WELL and known.state > State.BEHIND:
                     state = State.RECOVERING
                 if state is not State.FAILED:
                     known.probe_took_s = time.monotonic() - began_s
@@ -344,6 +355,10 @@ class NodeHealth:
                     self._set(address, state, why)
                 known.is_probed = False
                 self._changed.notify_all()
+
+
+def _state_of(trouble: str) -> State:
+    return {"": State.WELL, "behind": State.BEHIND}.get(trouble, State.TROUBLED)
 
 
 def _probed_state(address: NodeAddress) -> tuple[State, str]:
@@ -361,8 +376,11 @@ def _probed_state(address: NodeAddress) -> tuple[State, str]:
         return State.FAILED, str(error)
     if text.startswith(b"catching up"):
         return State.TROUBLED, CATCHING_UP
-    if trouble_in(response) or b"posts are refused" in text:
-        return State.TROUBLED, trouble_in(response) or "posts are refused"
+    trouble = trouble_in(response)
+    if b"posts are refused" in text and _state_of(trouble) < State.TROUBLED:
+        trouble = "posts are refused"
+    if trouble:
+        return _state_of(trouble), trouble
     # A proxy answers 5xx for a node that is gone. Its 4xx only means that it hides this route.
     if response.status >= 500:
         return State.FAILED, f"HTTP status {response.status}"

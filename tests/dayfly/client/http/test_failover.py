@@ -15,6 +15,7 @@ import pytest
 
 from dayfly.client import Client, NodeRefused, NodeUnreachable
 from dayfly.client.http.health import PROBE_S, QUIET_S
+from dayfly.client.transfer import FileTransfer
 from tests.api.nodes import lone_node
 from tests.dayfly.client.mock_node import mock_node
 from tests.processes import ROOT, cluster, free_port, wait_until
@@ -98,7 +99,7 @@ def test_a_request_that_must_not_run_late_is_not_sent_to_a_frozen_node(node, mon
 @pytest.mark.heavy
 def test_once_sent_such_a_request_waits_for_the_thaw(node):
     with lone_node() as first, ThreadPoolExecutor() as threads, pytest.MonkeyPatch.context() as patch:
-        patch.setattr("dayfly.client.http.health.NodeHealth.check_best", lambda *_: None)
+        patch.setattr("dayfly.client.http.health.NodeHealth.check_best", lambda *_, **__: None)
         client = Client(first.url, node.url)
         with frozen(first):
             client.transport.health.answered(client.addresses[0], "")  # as just before the freeze
@@ -219,6 +220,34 @@ def test_a_full_node_is_left_although_all_probes_are_slow(monkeypatch):
         full.probe_s = 15
         far.probe_s = 0.5
         assert serving(Client(full.url, far.url)) == far.url
+
+
+@pytest.mark.parametrize(
+    ("first_word", "second_word", "reader", "writer"),
+    [
+        ("behind", "ok", 1, 0),
+        ("behind", "behind", 0, 0),
+        ("behind", "isolated", 0, 0),
+        ("isolated", "behind", 1, 1),
+    ],
+)
+def test_a_node_that_is_behind_loses_only_reads_and_only_to_a_better_one(
+    first_word, second_word, reader, writer
+):
+    with (
+        mock_node(200, {"dayfly-health": first_word}) as first,
+        mock_node(200, {"dayfly-health": second_word}) as second,
+    ):
+        urls = first.url, second.url
+        client = Client(*urls)
+        # The later requests go by what the client has learnt from the first.
+        for method in ["GET", "POST", "GET", "PUT", "DELETE"]:
+            for each in (client, Client(*urls)):
+                with each.ask(method, "/") as response:
+                    assert response.address.node == urls[reader if method == "GET" else writer], method
+        transfer = FileTransfer(client.addresses, 60, None, client.transport)
+        assert transfer.retry(lambda: transfer.address.node) == urls[writer]
+        assert transfer.retry(lambda: transfer.address.node, is_read=True) == urls[reader]
 
 
 def test_each_change_of_a_node_is_logged_once_without_secrets(caplog):
