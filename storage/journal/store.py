@@ -174,6 +174,10 @@ class JournalStore(MemoryStore):
             self.writer.remove_expired(key_bound(self._grace.sure_ms - self._ttl_ms + 1))
         return expired
 
+    def discard_tombstone(self, tombstone: Record) -> None:
+        super().discard_tombstone(tombstone)
+        self.writer.remove([row_key(tombstone)])
+
     def evict(self) -> int:
         """Evict a few saved records if the store is above its memory, and return how many.
 
