@@ -191,10 +191,11 @@ class AsyncClient:
         names: str | Sequence[str] | None = None,
         resume: WatchState | None = None,
         wait_for_node: bool = False,
+        retractions: bool = False,
     ) -> AsyncWatch:
         """Return an async iterator that waits for new records and never ends. See `Client.watch`."""
         watch = partial(self._client.watch, since=since, resume=resume, wait_for_node=wait_for_node)
-        return AsyncWatch(watch(prefix=prefix, names=names))
+        return AsyncWatch(watch(prefix=prefix, names=names, retractions=retractions))
 
     def watch_values(self, prefix: str = "", *, wait_for_node: bool = False) -> AsyncValueWatch:
         """Return an async iterator of the current values, and then of changes. See `Client.watch_values`."""

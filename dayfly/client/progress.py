@@ -22,7 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.pacing import backoff_s
-from node.schema.records import ReceivedRecord
+from node.schema.records import ReceivedRecord, Retraction
 
 # A node's default capacity; about 150 bytes each. Beyond it the oldest are forgotten, and can repeat after a
 # failover.
@@ -83,6 +83,7 @@ class StreamEvent(msgspec.Struct):
 
 decode_event = msgspec.json.Decoder(StreamEvent).decode
 decode_record = msgspec.json.Decoder(ReceivedRecord).decode
+decode_retraction = msgspec.json.Decoder(Retraction).decode
 
 
 @dataclass(eq=False, slots=True)
@@ -273,6 +274,9 @@ class StreamPosition(NodeChoice):
     """Also chooses the cursor, and drops repeats. Raises ValueError if `resume` is damaged.
 
     With `is_wanted`, it drops the other records too. They advance the cursor, but are not remembered.
+
+    With `retractions`, it passes those on, and drops no repeat of them: a node that lacks a retraction may
+    have sent its record in between.
     """
 
     def __init__(
@@ -282,8 +286,11 @@ class StreamPosition(NodeChoice):
         resume: WatchState | None,
         rng: Random,
         is_wanted: Callable[[ReceivedRecord], bool] | None = None,
+        *,
+        retractions: bool = False,
     ) -> None:
         super().__init__(nodes, rng)
+        self.retractions = retractions
         self._is_wanted = is_wanted
         self._since = since
         self._cursors: dict[str, str] = {}
@@ -319,12 +326,13 @@ class StreamPosition(NodeChoice):
         self.count_line()
         if event.event == "reset" and not event.partial:
             self._seen.begin_replay()
-        if event.event != "record":
+        is_retraction = self.retractions and event.event == "retracted"
+        if event.event != "record" and not is_retraction:
             return self._arrive(None, event.cursor, event.checkpoint)
-        record = decode_record(line)
+        record = decode_retraction(line) if is_retraction else decode_record(line)
         if self._is_wanted is not None and not self._is_wanted(record):
             return self._arrive(None, record.cursor)
-        is_new = record.time_stamp > self._old_until_ms and self._seen.add(record)
+        is_new = is_retraction or (record.time_stamp > self._old_until_ms and self._seen.add(record))
         return self._arrive(record if is_new else None, record.cursor)
 
     def _arrive(self, record: ReceivedRecord | None, cursor: str, checkpoint: str = "") -> Delivery:
@@ -389,7 +397,7 @@ class Progress:
     def done(self, delivery: Delivery) -> None:
         """Call after processing. Until then, a restart delivers the record again."""
         delivery.done = True
-        if delivery.record is not None:
+        if delivery.record is not None and not isinstance(delivery.record, Retraction):
             self._add(delivery.record, delivery.key)
         self._open.pop(delivery, None)
 

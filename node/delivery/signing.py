@@ -31,6 +31,6 @@ def webhook_headers(record: ReceivedRecord, body: bytes, key: bytes, wall_ms: in
 def _event_id(record: ReceivedRecord) -> str:
     """Return the `webhook-id`: the record's id, and its digest, since an id is free again after it expires.
 
-    Dots are escaped, because they separate the signed parts.
+    A retraction has its time instead of a digest. Dots are escaped, because they separate the signed parts.
     """
-    return f"{quote(record.id).replace('.', '%2E')}@{record.digest[:16]}"
+    return f"{quote(record.id).replace('.', '%2E')}@{record.digest[:16] or record.time_stamp}"

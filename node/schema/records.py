@@ -26,6 +26,24 @@ class ReceivedRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     attributes: dict[str, str] = {}
 
 
+class Retraction(ReceivedRecord, frozen=True, omit_defaults=True, tag_field="event", tag="retracted"):
+    """A watch with `retractions` returns this for a retraction. Delete your copy of the record `id`.
+
+    It has no text, and does not expire. It can come again, or without a record.
+
+    Attributes:
+        name: unless it is empty, delete all records of this name that are stamped up to `time_stamp`.
+    """
+
+    raw: str = ""
+    signature: str = ""
+    time_stamp: int = 0
+    expires_at: int = 2**53
+    digest: str = ""
+    size: int = 0
+    name: str = ""
+
+
 class RecordPage(msgspec.Struct, frozen=True):
     """One part of a long list of records.
 

@@ -58,7 +58,7 @@ class Start:
         return since
 
     def resolve_now(
-        self, streams: Streams, selection: Selection, absence: Absence
+        self, streams: Streams, selection: Selection, absence: Absence, *, retractions: bool
     ) -> tuple[str, list[ReceivedRecord]]:
         """Return a cursor before the first new record, and the old records that may be sent nevertheless."""
         with streams.get("/v1/node") as response:
@@ -86,6 +86,8 @@ class Start:
         if not clock.ready:
             # The node cannot list what it has yet to copy. It leaves that out if the time has 15 digits.
             floor = f"{start_ms:015}"
+        elif retractions:
+            seq = "0"  # The listing does not show where those since the call lie.
         return f"{boot}.{seq}.{floor}", old
 
     def _elapsed_ms(self) -> int:

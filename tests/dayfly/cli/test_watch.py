@@ -107,6 +107,7 @@ def test_a_command_gets_raw_and_the_fields_and_no_shell(node: NodeProcess, tmp_p
         assert it.stop(signal.SIGTERM) == 0
     assert (tmp_path / f"{len(raw.encode())}.raw").read_text() == raw
     assert dict(line.split("=", 1) for line in told.read_text().splitlines()) == {
+        "DAYFLY_EVENT": "record",
         "DAYFLY_ID": id,
         "DAYFLY_TIME": str(receipt["time_stamp"]),
         "DAYFLY_EXPIRES": str(receipt["expires_at"]),
