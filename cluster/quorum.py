@@ -15,14 +15,16 @@ class QuorumQueries:
         # Called with the number of a query whose counts may have changed.
         self.on_counts: Callable[[int], None] = lambda number: None
 
-    def ask(self, digests: Sequence[bytes], timeout_s: float) -> int:
-        """Start a query and return its number. The caller must `forget` it."""
+    def ask(
+        self, digests: Sequence[bytes], timeout_s: float, without_files: Sequence[bytes] | None = None
+    ) -> int:
+        """Start a query (`WaitStarted`) and return its number. The caller must `forget` it."""
         number = next(self._numbers)
-        self._feed(io.WaitStarted(number, digests, timeout_s))
+        self._feed(io.WaitStarted(number, digests, timeout_s, without_files))
         return number
 
     def counts(self, number: int, without: Collection[bytes] = ()) -> tuple[list[int], int]:
-        """Return the holders of each record, except the nodes `without`, and the size of the cluster."""
+        """Return the holders of each record, except the nodes `without`, and how many nodes count."""
         return self._engine.confirmations.counts(number, without)
 
     def is_short(self, number: int) -> bool:

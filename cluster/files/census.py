@@ -31,11 +31,11 @@ class Census:
 
     @property
     def size(self) -> int:
-        """How many nodes `wait=all` counts. An isolated node counts one that it misses."""
-        return max(self._engine.size, 2 if self._engine.isolated else 1)
+        """How many nodes `wait=all` counts before any has answered."""
+        return self._engine.receipt_size
 
     @property
     def unnamed(self) -> int:
         """How many of them are neither peers nor far nodes. 0 above `--mesh-max`."""
         known = 1 + len(self._engine.membership.peers) + len(self.far())
-        return 0 if self._engine.hyparview.partial else max(self.size - known, 0)
+        return 0 if self._engine.liveness.uses_facts else max(self.size - known, 0)

@@ -131,6 +131,8 @@ class WaitStarted(Struct, frozen=True):
     number: int
     digests: Sequence[bytes]
     timeout_s: float
+    # If only the nodes that keep files count: those that are already known to keep none.
+    without_files: Sequence[bytes] | None = None
 
 
 class FileChanged(Struct, frozen=True):

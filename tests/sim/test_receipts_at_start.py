@@ -13,8 +13,6 @@ from tests.sim.world import Machine, World
 
 MESH = (8, 6)
 
-# News of a node needs some round trips to spread.
-CONNECTED_S = 0.5
 STEP_S = 0.1
 
 
@@ -26,7 +24,6 @@ class Cluster:
         self.world.mesh = MESH
         self.addresses = [f"10.0.1.{number + 1}:7946" for number in range(count)]
         self._numbers = itertools.count()
-        self._connected_s = {}  # since when, by pair of hosts
         for address in self.addresses:
             self.start(address)
             self.world.run(0.05)
@@ -64,7 +61,7 @@ class Cluster:
                 world.run(STEP_S)
                 continue
             host = world.rng.choice(new)
-            connected = self._count_connected(host, new)
+            connected = len(self._reached(host))
             number = self.ask(host)
             world.run(STEP_S)
             ok, of = self.receipt(host, number)
@@ -72,13 +69,6 @@ class Cluster:
                 complete += 1
                 assert of >= connected, f"{host} says {ok} of {of}, but {connected} nodes are connected"
         return complete
-
-    def _count_connected(self, asker, new):
-        """Return how many nodes have had a path to `asker` for `CONNECTED_S`."""
-        now_s = self.world.now_s
-        pairs = [(host, other) for host in new for other in self._reached(host)]
-        self._connected_s = {pair: self._connected_s.get(pair, now_s) for pair in pairs}
-        return sum(host is asker and s <= now_s - CONNECTED_S for (host, _), s in self._connected_s.items())
 
     def _reached(self, host):
         found = [host]

@@ -19,8 +19,12 @@ class ReplicaMap:
         self._connections, self._swarm = cluster.data_connections, cluster.data_connections.swarm
 
     def expected(self) -> int:
-        """Return how many nodes `wait=all` waits for, if this one keeps files."""
-        return self._cluster.census.size - sum(not node.keeps_files for node in self._others())
+        """Return how many nodes may keep a file, if this one does."""
+        return self._cluster.census.size - len(self.without_files())
+
+    def without_files(self) -> list[bytes]:
+        """Return the other nodes that are known to keep no files. Above `--mesh-max`, those are peers."""
+        return [node.id for node in self._others() if not node.keeps_files]
 
     def copies(self, availability: Availability | None) -> list[CopyView]:
         """List this node, then its peers, then the nodes behind them."""

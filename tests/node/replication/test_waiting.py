@@ -1,12 +1,14 @@
 """Clients that wait until other nodes hold their record: how many may wait, and for how long."""
 
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import trio
 import trio.testing
 
+from cluster.protocol.engine_io import Tick
 from cluster.protocol.messages import CONFIRM_DIGESTS_MAX
 from node.node import Node
 from node.replication.waiting import AWAITED_RECORDS_MAX, Histogram, TooManyWaiters
@@ -16,10 +18,12 @@ from node.settings.sources import gather
 
 @pytest.fixture
 async def node(tmp_path: Path) -> Node:
-    """Return a node that looks for no peers."""
+    """Return a ready node that looks for no peers."""
     none = tmp_path / "none.toml"
     none.touch()
-    return Node(load(gather({"multicast": ["off"]}, {}, none)))
+    node = Node(replace(load(gather({"multicast": ["off"]}, {}, none)), waits_to_be_found=False))
+    node.cluster.feed(Tick())
+    return node
 
 
 def store(node: Node, count: int) -> list[bytes]:

@@ -11,8 +11,6 @@ from tests.sim.world import Violation
 
 # From a change of the network until a path leads to every node.
 LINKED_S = 15.0
-# News of a node needs some round trips to spread.
-CONNECTED_S = 1.0
 STEP_S = 0.25
 # For one node and one fault.
 OWN_DIALS_MAX = 3
@@ -44,7 +42,6 @@ class MoveRun:
             fault()
             if not self.world.run_until(self._is_connected, LINKED_S, every_s=STEP_S):
                 raise Violation(f"apart: no path leads to some node after {fault.__name__}")
-            self.fleet.run(CONNECTED_S)
             self._judge_receipts()
             if max(self.world.own_dials.values(), default=0) > OWN_DIALS_MAX:
                 raise Violation(f"a node keeps dialling itself: {self.world.own_dials}")
