@@ -94,6 +94,18 @@ class History:
         return map(_NUMBER_ENTRY.unpack, self._entries.descending(below))
 
 
+def outlasting(one: Record, other: Record | None) -> Record | None:
+    """Return the older of two records of a name if it expires later. Without a floor, it would return.
+
+    It is enough to compare each new record with the newest value. Equal time stamps get no floor, because it
+    would end both.
+    """
+    if other is None or one.cut_ms == other.cut_ms or is_notice(one) or is_notice(other):
+        return None
+    older, newer = sorted((one, other), key=rank_of)
+    return older if older.key > newer.key and older.time_stamp < newer.time_stamp else None
+
+
 def _flags_of(record: Record) -> int:
     flags = FILE if FILE_TYPE in record.label else 0
     if is_notice(record):

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from node.admission import is_hidden
-from node.apps.values.history import History
+from node.apps.values.history import History, outlasting
 from storage import StoreReader
 from validator import Record
 from validator.series import ending_of, has_series, name_of, rank_of
@@ -20,6 +20,8 @@ class RestoredValues:
 
     Attributes:
         deletes: the records with `ends: delete`.
+        outlasting: by name, the latest value that expires after its successor. A crash may have cost its
+            floor, and earlier releases store none.
     """
 
     def __init__(self) -> None:
@@ -28,12 +30,15 @@ class RestoredValues:
     def clear(self) -> None:
         self.values: Members = {}
         self.deletes: Members = {}
+        self.outlasting: dict[str, Record] = {}
 
     def add(self, records: Mapping[int, Record]) -> None:
         for seq, record in records.items():
             if not record.label or (members := members_for(record, self.values, self.deletes)) is None:
                 continue
             name = name_of(record)
+            if name in self.values and (older := outlasting(record, self.values[name].last_ordinary)):
+                self.outlasting[name] = max(older, self.outlasting.get(name, older), key=rank_of)
             if name not in members:
                 members[name] = History()
             members[name].add(seq, record)

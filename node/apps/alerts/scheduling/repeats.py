@@ -56,7 +56,8 @@ class Repeats:
         held = None if posted.id is None else self._store.get(posted.id, wall_ms)
         if held is None:
             return None
-        if held.raw != posted.raw or name_of(held) != name or not is_planned(held):
+        is_same = held.raw == posted.raw and name_of(held) == name and is_planned(held)
+        if not is_same or self._admission.floors.covers(held):
             return self._admission.refuse(plan_errors.ID_TAKEN)
         planned = rank_of(held)[0]
         plan = StoredPlan(
