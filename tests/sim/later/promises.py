@@ -32,7 +32,8 @@ class Promises:
     def __init__(self, world):
         self.world = world
         self.posts = defaultdict(list)  # by name, in order of time
-        self.plans = {}  # by the message's id
+        # By the message's id. Two cut-off nodes that replace one plan with the same text can choose one id.
+        self.plans = defaultdict(list)
         self.retracted = set()
         self.messages = {}
         self.healed_s = {}  # by pair of addresses: the end of their last cut
@@ -44,7 +45,7 @@ class Promises:
             self._check_order(host, name, rank, posts[-1])
         posts.append(Post(rank, host, plan, not posts or (posts[-1].rank in seen and posts[-1].rank < rank)))
         if plan is not None:
-            self.plans[plan.id] = plan
+            self.plans[plan.id].append(plan)
 
     def _check_order(self, host, name, rank, previous):
         if not (previous.rank == rank and previous.host is not host):
@@ -60,12 +61,13 @@ class Promises:
     def stored(self, host, record, *, own):
         if read_plan(record) and not is_hidden(record):
             raise Violation(f"{host} shows a plan")
-        if (plan := self.plans.get(record.id)) is None:
+        if not (plans := self.plans.get(record.id)):
             return
         if record.is_tombstone:
-            if not self.is_false(plan):
-                raise Violation(f"a true alarm is retracted: {host}, {plan}")
+            if not any(map(self.is_false, plans)):
+                raise Violation(f"a true alarm is retracted: {host}, {plans}")
             return
+        plan = next((plan for plan in plans if plan.due_at == record.time_stamp), plans[0])
         if self.messages.setdefault(plan.id, record).digest != record.digest or plan.id in host.shown:
             raise Violation(f"twice: {host} has a second record for {plan}")
         if (record.raw, record.ends_at(host.ttl_ms)) != (plan.raw, plan.due_at + host.ttl_ms):
@@ -125,7 +127,7 @@ class Promises:
     def check_end(self):
         """Call when all nodes have been linked for a while, all plans are due, and no message has expired."""
         living = self.world.living()
-        for plan in self.plans.values():
+        for plan, *_ in self.plans.values():
             holders = [host for host in living if host.holds(plan)]
             if holders and len(holders) < len(living):
                 raise Violation(f"only {', '.join(map(str, holders))} show {plan}")
