@@ -9,6 +9,8 @@ SEEDS = seeds(12, quick=3)
 # In these, the time of a report from a clock that was ahead comes: it seems to disprove an alarm, to be a new
 # report, or to be the same as a new one. In 77 it is the time of a ticket, which must not make two senders.
 SEEDS += [pytest.param(seed, id=f"pinned {seed}") for seed in (77, 200, 237, 312)]
+# A lone node posts a recovery with a clock that is five minutes ahead, which must not end a later alarm.
+SEEDS += [pytest.param(1500000106, id="pinned 1500000106")]
 
 
 @pytest.mark.heavy
