@@ -66,3 +66,13 @@ async def test_only_a_reader_of_the_name_learns_its_current_value(retract, read,
         await set_value(it, "news/1", "old")
         receipt = await retract(it, token, await set_value(it, "news/1", "new"))
         assert (receipt["result"], "current" in receipt) == ("retracted", is_told)
+
+
+async def test_a_list_of_current_values_has_no_deletes_or_clears():
+    async with site() as it:
+        await set_value(it, "n/deleted", "text")
+        cleared = await set_value(it, "n/cleared", "text")
+        assert await it.status(ADMIN, "DELETE /n/deleted") == 200
+        assert await it.status(ADMIN, "PUT /n/cleared/clear") == 200
+        assert len(await it.ids(ADMIN)) == 4
+        assert await it.ids(ADMIN, "?newest=1") == [cleared]
