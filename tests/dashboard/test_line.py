@@ -43,7 +43,8 @@ def test_the_page_says_what_the_command_says_and_nothing_fine_without_its_node(o
         assert violations(tab) == []
 
         node.ask("PUT", "/v1/pauses/jobs/backup?for=1h")
-        says("All fine")
+        agrees("All fine: 2 checks", 0)
+        expect(page.locator("#line")).to_contain_text("(1 paused)")
         tab.node_goes = True
         node.kill()
         says("Unknown")

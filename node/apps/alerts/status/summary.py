@@ -63,7 +63,9 @@ def summarize(
     if not checks and not any(machine.watched and not machine.own for machine in machines):
         return True, "Nothing is watched yet"
     counts = ((len(checks), "check"), (len(machines), "machine"))
-    return True, "All fine: " + ", ".join(_counted(count, noun) for count, noun in counts if count)
+    line = "All fine: " + ", ".join(_counted(count, noun) for count, noun in counts if count)
+    paused = states["paused"] + sum(machine.state == "paused" for machine in machines)
+    return True, f"{line} ({paused} paused)" if paused else line
 
 
 def _named(names: Sequence[str], noun: str) -> str:

@@ -64,7 +64,7 @@ async def test_the_answer_follows_reports_pauses_and_the_mere_time(monkeypatch):
         assert (await rows(it, "checks", "text"))[0] == ("c/failed", "failed", "")
         for name in ("b/", "c/"):
             assert await it.status(ADMIN, f"PUT /v1/pauses/{name}?for=10s") == 200
-        assert await line(it) == (True, "All fine: 3 checks, 1 machine")
+        assert await line(it) == (True, "All fine: 3 checks, 1 machine (2 paused)")
         monkeypatch.setattr(it.node, "wall_ms", lambda: now_ms + 21_000)
         assert await line(it) == (False, "1 failed, 1 late")
 
@@ -77,7 +77,7 @@ async def test_the_answer_follows_reports_pauses_and_the_mere_time(monkeypatch):
         ((gone(NAS, "stopped"), DESK), "", (False, "nas down"), True),
         ((gone(NAS), LAPTOP), "", (False, "nas down"), False),
         ((gone(NAS), gone(DESK)), "", (False, "desk and nas down, pi may be cut off"), False),
-        ((gone(NAS),), "nodes/nas", (True, "All fine: 2 machines"), True),
+        ((gone(NAS),), "nodes/nas", (True, "All fine: 2 machines (1 paused)"), True),
     ],
 )
 async def test_machines(monkeypatch, peers, paused, expected, limited):
