@@ -11,6 +11,7 @@ from quart import Blueprint, Response, request
 from api.access.browser import set_cookie
 from api.access.grant import Grant, Need, needs
 from api.access.policy import Exemption, exempt
+from api.access.rules import WRONG_SECRET
 from api.access.sessions import RENEW_AFTER_S, Login, Session, Sessions, Term
 from api.errors import Problem
 from api.http.body import client_address
@@ -35,7 +36,7 @@ class SessionView(msgspec.Struct, frozen=True):
     """Who the client is, and the prefixes of the ids that it may use; an empty prefix is everything. `kind`
     is empty without a session, and `ended` then says why its cookie no longer counts. An account may only
     upload and watch videos. `named_tokens` is whether `dayfly token add` works on this node. `remembered`
-    is whether the session began with `remember`."""
+    is whether the session began with `remember`, and `encode` whether the client may have videos encoded."""
 
     kind: Literal["", "token", "account", "setting"]
     name: str
@@ -45,6 +46,7 @@ class SessionView(msgspec.Struct, frozen=True):
     named_tokens: bool
     ended: Literal["", "expired", "revoked"] = ""
     remembered: bool = False
+    encode: bool = False
 
 
 _DECODER: Final = msgspec.json.Decoder(LoginBody)
@@ -118,6 +120,8 @@ async def _subject(sessions: Sessions, passwords: Passwords, sent: LoginBody) ->
         raise _wrong()
     grant = sessions.access.authenticate(basic, address, trio.current_time())
     if isinstance(grant, Problem):
+        if grant.detail == WRONG_SECRET:  # Its advice is about a header, which a login does not have.
+            raise _wrong()
         raise _wrong(grant.detail) if grant.status == 401 else grant
     if not subject:  # an open node takes any token as none
         raise _wrong()
@@ -139,7 +143,9 @@ def _view(sessions: Sessions, grant: Grant, login: Login | None = None) -> Sessi
     kind = login.kind if login else ""
     rights = grant.read, grant.post, grant.retract
     remembered = login is not None and login.session.term is Term.REMEMBERED
-    return SessionView(kind, grant.name, *rights, sessions.table.has_table, remembered=remembered)
+    return SessionView(
+        kind, grant.name, *rights, sessions.table.has_table, remembered=remembered, encode=grant.encode
+    )
 
 
 def _with_cookie(sessions: Sessions, session: Session) -> dict[str, str]:
