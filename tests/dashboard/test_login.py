@@ -46,7 +46,7 @@ def shows(page, selector, text):
 def test_a_new_user_learns_how_to_get_in_and_stays_in_until_the_logout(node, tab):
     page = tab.page
     page.goto(node.url)
-    shows(page, "#sign-in-help", "dayfly token add")
+    shows(page, "#sign-in-help", "dayfly token add browser --read '*' --post '*' --retract '*' --encode")
     page.keyboard.press("Escape")
     expect(page.locator("#sign-in")).to_be_visible()
     assert violations(tab) == []
@@ -87,6 +87,7 @@ def test_a_token_that_only_posts_can_use_the_forms(node, tab, tmp_path):
     page.goto(node.url)
     log_in(page, admin(node, "POST", "/v1/admin/tokens", name="backup", post=["backups/"])["token"])
     tab.follows()
+    expect(page.locator("#post-raw")).to_be_visible()
     assert tab.post("done").startswith("2/2 nodes")
     page.set_input_files("#files-input", {"name": "a.bin", "mimeType": "", "buffer": b"abc"})
     shows(page, "#uploads", "Stored on this node as backups/a.bin")

@@ -104,16 +104,13 @@ def test_nothing_is_cut_off_at_any_width(demo: Cluster, open_tab: OpenTab, width
 
 
 def test_a_refusal_is_shown_in_the_words_of_the_api(demo: Cluster, open_tab: OpenTab) -> None:
-    """For an empty text or an id that is in use, the page shows the node's own error message."""
+    """A text does not replace a file. An empty text is not even sent."""
     node = demo.nodes[0]
     tab = open_tab(node)
     tab.refusals = True
-    node.post("one", "words/1")
-    for raw, id in (("", ""), ("two", "words/1")):
-        refused = node.ask(
-            "POST", "/v1/records", f'{{"raw":"{raw}","id":"{id or "x"}"}}', content_type="application/json"
-        )
-        assert tab.post(raw, id) == refused.json()["detail"]
+    assert tab.post("") == "Type a text to post."
+    assert node.ask("PUT", "/v1/files/words/1", "one").status == 201
+    assert tab.post("two", "words/1") == node.ask("PUT", "/v1/records/words/1", "two").json()["detail"]
 
 
 def test_the_page_asks_for_credentials_when_the_node_needs_them(open_tab: OpenTab) -> None:
@@ -133,7 +130,7 @@ def test_the_page_asks_for_credentials_when_the_node_needs_them(open_tab: OpenTa
             tab.page.fill("#sign-in-secret", secret)
             tab.page.press("#sign-in-secret", "Enter")
             if secret != "sesame":
-                expect(tab.page.locator("#sign-in-why")).to_contain_text("wrong")
+                expect(tab.page.locator("#sign-in-why")).to_have_text("The user, password or token is wrong.")
         expect(tab.page.locator("#post-result")).to_contain_text("1/1 node")
         assert node.records == 1
         assert tab.post("again").startswith("1/1 node in ")

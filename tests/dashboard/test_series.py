@@ -86,7 +86,7 @@ def test_the_row_follows_pause_retraction_search_and_delete(node, open_tab):
     tab.page.click("#feed-pause")
     has(texts, ["state three"])
     tab.row("job/state").locator(".retract").click()
-    tab.page.click("#retract .strong")
+    tab.page.click("#retract-one")
     has(texts, ["state two"])
     tab.page.fill("#feed-search", "state")
     has(texts, ["state two", "state one"])

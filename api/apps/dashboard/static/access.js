@@ -10,6 +10,9 @@ export function showPanels() {
   $("line").hidden = $("cluster").hidden = isAccount;
   if (isAccount) $("subtitle").textContent = "";
   $("posting").hidden = $("files").hidden = !offers("post");
+  // Without the records, the form is all that the page is for.
+  $("post-open").hidden = !session.read.length;
+  if (!session.read.length) $("post-open").ariaExpanded = "true";
   $("cluster-nodes").hidden = $("cluster-switch").hidden = $("facts").hidden = !readsEverything();
   $("cluster-title").textContent = readsEverything() ? "Cluster" : "Node";
   const skipLink = /** @type {HTMLElement} */ (document.querySelector(".skip"));

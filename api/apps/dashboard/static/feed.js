@@ -7,12 +7,13 @@ import { currentView, onNavigate } from "./address.js";
 import { $, hasSelection } from "./dom.js";
 import { RowView } from "./row.js";
 import { count, plural } from "./format.js";
+import { Gone } from "./gone.js";
 import { sentence } from "./job.js";
 import { put } from "./list.js";
+import { currentOf } from "./names.js";
 import { numberIn } from "./plot.js";
 import { Search } from "./search.js";
 import { isNewer, isValue, nameOf } from "./series.js";
-import { listed } from "./summary.js";
 import { PAGE as FROM_PAGE } from "./session.js";
 
 /** How many rows to keep while new records arrive at the top. */
@@ -53,7 +54,9 @@ export class Feed {
     this.shown = new Map(); // by name: the entry with the row, which is older while the list stands still
     this.older = null; // the cursor before which the older records begin, or null if there are none
     this.request = null; // an AbortController while older records are loaded
-    this.gone = new Set(); // ids and digests that were removed meanwhile
+    this.gone = new Gone();
+    this.unsure = new Set(); // names whose current value is still to be asked for
+    this.isFallingBack = false;
     this.batching = false; // whether a batch was drawn within BATCH_MS
     this.batchDue = false; // whether records have come or gone since then
     this.paused = false;
@@ -74,6 +77,9 @@ export class Feed {
     this.#observe();
     this.#controls();
     onNavigate(() => this.#filter());
+    document.addEventListener("dayfly-undone", (event) =>
+      this.#fallBack(/** @type {CustomEvent} */ (event).detail),
+    );
     setInterval(() => this.#tick(), TICK_MS);
     setInterval(() => this.#say(), SAY_MS);
   }
@@ -108,7 +114,7 @@ export class Feed {
   }
 
   remove(digest) {
-    if (this.request) this.gone.add(digest);
+    this.gone.add(digest);
     const entry = this.byDigest.get(digest);
     if (!entry) return;
     const wasNewest = this.newest.get(entry.name) === entry;
@@ -117,9 +123,12 @@ export class Feed {
     this.#drawBatch();
   }
 
-  retracted(id) {
-    if (this.request) this.gone.add(id);
-    for (const { record } of this.byDigest.values()) if (record.id === id) this.remove(record.digest);
+  /** An event with a `name` retracts all records of that name up to its time. */
+  retracted({ id, name = "", time_stamp: untilMs }) {
+    if (name) this.gone.end(name, untilMs);
+    else this.gone.add(id);
+    for (const { record, name: its } of this.byDigest.values())
+      if (name ? its === name && record.time_stamp <= untilMs : record.id === id) this.remove(record.digest);
   }
 
   #entry(record, ageMs) {
@@ -147,19 +156,37 @@ export class Feed {
 
   /** Remove the values that a record with `ends: delete` ends. */
   #ended(record) {
+    if (!this.search) this.gone.end(nameOf(record), record.time_stamp); // A search also finds ended values.
     for (const entries of [this.newest, this.shown]) {
       const entry = entries.get(nameOf(record));
       if (entry && isNewer(record, entry.record)) this.#discard(entry);
     }
   }
 
-  /** The newest value is gone, so the one before it counts again. */
+  /** The newest value is gone, so the one before it may count again. The node is asked for one name at a time. */
   async #fallBack(name) {
-    const record = (await listed(name).catch(() => {}))?.newest;
+    this.unsure.add(name);
+    if (this.isFallingBack) return;
+    this.isFallingBack = true;
+    for (const next of this.unsure) {
+      this.unsure.delete(next);
+      await this.#showCurrent(next);
+    }
+    this.isFallingBack = false;
+  }
+
+  /** An older value is no news, so its row goes where its time belongs. */
+  async #showCurrent(name) {
+    const [record, isGone] = await this.gone.during(currentOf(name).catch(() => null));
     if (!record || !this.#matches(record) || this.search || this.#isOutdated(record)) return;
+    if (isGone(record)) return void this.unsure.add(name);
     const known = this.byDigest.get(record.digest);
     if (known) this.newest.set(name, known);
-    else this.waiting.push(this.#entry(record, null));
+    else {
+      const at = this.entries.findIndex((entry) => entry.record.time_stamp < record.time_stamp);
+      // `#trim` needs the cursors in the order of the rows.
+      this.#insert(this.#entry({ ...record, cursor: undefined }, null), at < 0 ? this.entries.length : at);
+    }
     this.#draw();
   }
 
@@ -198,17 +225,12 @@ export class Feed {
     if (this.request || this.older === null) return;
     const [request, first] = [new AbortController(), this.older === "now"];
     this.request = request;
-    this.gone.clear();
     this.#count();
     clearTimeout(this.retry);
     const query = { before: this.older, limit: PAGE, prefix: this.prefix };
     const filter = this.search ? { search: this.phrase, loose: 1 } : { newest: 1 };
-    const {
-      page,
-      incomplete = false,
-      why,
-      isFinal,
-    } = await fetchPage({ ...query, ...filter }, request.signal);
+    const fetching = fetchPage({ ...query, ...filter }, request.signal);
+    const [{ page, incomplete = false, why, isFinal }, isGone] = await this.gone.during(fetching);
     if (this.request !== request) return; // the list was loaded again meanwhile
     this.request = null;
     this.failed = !page;
@@ -220,7 +242,7 @@ export class Feed {
     }
     this.loaded = true;
     this.incomplete = incomplete;
-    put($("feed-end"), this.#append(page));
+    put($("feed-end"), this.#append(page, isGone));
     this.#count();
     if (first && (this.prefix || this.search))
       $("feed-says").textContent =
@@ -229,11 +251,10 @@ export class Feed {
   }
 
   /** Show a page of older records. Return why there will be no more, or an empty text. */
-  #append({ records, next, more }) {
+  #append({ records, next, more }, isGone) {
     const now = this.node.now();
     for (const record of records.filter(isValue)) {
-      const known =
-        this.byDigest.has(record.digest) || this.gone.has(record.digest) || this.gone.has(record.id);
+      const known = this.byDigest.has(record.digest) || isGone(record);
       if (!known && record.expires_at > now && !this.#isOutdated(record))
         this.#insert(this.#entry(record, null), this.entries.length);
     }

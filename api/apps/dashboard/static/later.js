@@ -1,9 +1,12 @@
 // The panel of scheduled messages.
 // Plans are hidden records, which no feed brings, so it polls.
 
+import { ActionDialog } from "./action.js";
 import { ask } from "./ask.js";
-import { clock, count, duration } from "./format.js";
+import { element } from "./dom.js";
+import { clock, count, duration, visible } from "./format.js";
 import { List } from "./list.js";
+import { offers } from "./session.js";
 
 /** The node lists the checks too, so the pause between two polls grows with them: 12 s for 1,000 names. */
 const POLL_MS = { least: 2000, perName: 10 };
@@ -30,9 +33,26 @@ function describe({ name, plan, heading }, now) {
   ];
 }
 
+function offerCancel(row, { name, plan, heading }, dialog) {
+  if (!row.querySelector(".actions"))
+    row.append(
+      element(
+        "span",
+        { className: "actions" },
+        element("button", { type: "button", className: "quiet" }, "Cancel"),
+      ),
+    );
+  row.lastChild.hidden = !offers("retract", plan.id);
+  Object.assign(row.lastChild.firstChild, {
+    ariaLabel: `Cancel ${visible(heading || name)}`,
+    onclick: () => dialog.open("Cancel", heading || name, plan.id),
+  });
+}
+
 export class Later {
   constructor(panel) {
-    this.list = new List(panel, "Waiting", describe);
+    const dialog = new ActionDialog("message", panel, () => (this.nextAt = 0));
+    this.list = new List(panel, "Waiting", describe, (row, entry) => offerCancel(row, entry, dialog));
     this.entries = [];
     this.doubt = "";
     this.nextAt = 0;

@@ -4,7 +4,7 @@ import { element } from "./dom.js";
 import { sentence } from "./job.js";
 
 /** Lines break only between these parts. */
-const COMMAND = ["dayfly token add browser", "--read '*'", "--post '*'"];
+const COMMAND = ["dayfly token add browser", "--read '*'", "--post '*'", "--retract '*'", "--encode"];
 
 /** @type {?Promise<any>} */
 let pending = null;

@@ -3,10 +3,12 @@
 import { onNavigate } from "./address.js";
 import { copies } from "./copy.js";
 import { $ } from "./dom.js";
+import { manifestIn } from "./file.js";
 import { caveats, count, plural, shellWord, visible } from "./format.js";
 import { put } from "./list.js";
+import { currentOf } from "./names.js";
 import { newId, targetOf, topicOf } from "./naming.js";
-import { offers, onSession, prefixWords, send, session } from "./session.js";
+import { may, offers, onSession, prefixWords, send, session } from "./session.js";
 
 const TIMEOUT = "5s";
 
@@ -89,6 +91,7 @@ export class PostForm {
     if (this.busy) return;
     const values = formValues();
     if (!offers("post", values.id || values.prefix)) return this.#show("bad", "Nothing was posted.");
+    if (!values.raw) return this.#show("bad", "Type a text to post.");
     this.busy = true;
     this.onPosting();
     $("post-send").setAttribute("aria-disabled", "true");
@@ -107,21 +110,32 @@ export class PostForm {
   }
 
   async #send({ raw, id, prefix, wait }) {
-    const path = `/v1/records${wait ? `?wait=all&timeout=${TIMEOUT}` : ""}`;
+    const typedId = $("post-id").value;
+    const query = wait ? `?wait=all&timeout=${TIMEOUT}` : "";
+    const refused = (why) => this.#show("bad", why);
     // Without an id, the node would choose the first topic of a limited token.
     const body = JSON.stringify({ raw, id: id || prefix + newId() });
     const headers = { "content-type": "application/json" };
-    const sent = await send(path, { method: "POST", body, headers }, (why) => this.#show("bad", why));
+    let sent = await send(`/v1/records${query}`, { method: "POST", body, headers }, refused);
+    const isValue = sent && id && (await needsValue(id, raw, sent.receipt));
+    if (isValue)
+      sent = await send(
+        `/v1/series/${encodeURIComponent(id)}${query}`,
+        { method: "PUT", body: raw },
+        refused,
+      );
     if (!sent) return;
     const { answer, receipt } = sent;
     if (!answer.ok) {
       this.#show("bad", receipt.detail ?? receipt.title ?? `The node answered ${answer.status}.`);
       return;
     }
-    this.#show(answer.status === 202 || receipt.reach?.lost ? "partial" : "good", outcome(receipt));
+    const words = (isValue ? `New value of ${id}. ` : "") + outcome(receipt);
+    this.#show(answer.status === 202 || receipt.reach?.lost ? "partial" : "good", words);
     this.lost = receipt.reach?.lost ?? [];
     this.onPosted(receipt);
-    if (receipt.result === "stored") {
+    // The user may have begun the next post during the wait.
+    if (receipt.result === "stored" && $("post-raw").value === raw && $("post-id").value === typedId) {
       $("post-raw").value = "";
       $("post-id").value = "";
       this.preview();
@@ -137,6 +151,17 @@ export class PostForm {
 
 function formValues() {
   return { raw: $("post-raw").value, ...targetOf($("post-id").value), wait: $("post-wait").checked };
+}
+
+/**
+ * Return whether a text must become a new value of its id, because the id is used and the text is not current.
+ * `receipt` is the answer to its post. A file is not replaced by a text.
+ */
+async function needsValue(id, raw, { code, result }) {
+  if (result !== "exists" && code !== "id-conflict" && code !== "retracted") return false;
+  if (id === "." || id === "..") return false; // A browser resolves these two in a path.
+  const current = may("read", id) ? await currentOf(id).catch(() => null) : null;
+  return !current || (!manifestIn(current) && (result !== "exists" || current.raw !== raw));
 }
 
 function targetWords(id, prefix) {

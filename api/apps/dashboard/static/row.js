@@ -40,7 +40,7 @@ export class RowView {
     this.left = part(".left");
     this.bar = part(".life i");
     this.text = part(".payload");
-    part(".retract").addEventListener("click", () => retract(this.record.id));
+    part(".retract").addEventListener("click", () => retract(this.record));
     copies(part(".link"), () => location.origin + addressOf({ record: this.record.id }));
     copies(part(".copy"), () => textToCopy(this.record, this.file));
     part(".more button").addEventListener("click", () => {
@@ -75,13 +75,10 @@ export class RowView {
     this.sender();
     part(".arrived").textContent =
       entry.ageMs === null ? "" : `${this.source ? " · " : ""}arrived after ${measured(entry.ageMs)}`;
-    part(".label").replaceChildren(...label(record.attributes));
-    part(".label").hidden = !part(".label").hasChildNodes();
-    part(".retract").setAttribute(
-      "aria-label",
-      `Retract ${name === record.id ? "" : "this value of "}${visible(name)}`,
-    );
-    part(".retract").hidden = !offers("retract", record.id);
+    this.isRecovery = tags.includes("recovered");
+    this.#label();
+    part(".retract").ariaLabel = `Retract ${visible(name)}`;
+    part(".retract").hidden = !offers("retract", record.id) && !offers("retract", name);
     this.file = manifestIn(record);
     part(".copy").ariaLabel =
       `Copy ${this.file && !this.file.message ? "the address of " : ""}${visible(name)}`;
@@ -102,6 +99,19 @@ export class RowView {
     this.drain(now, ms);
     this.summary?.tick(now);
     this.sender();
+    if (this.relapse !== this.#relapse()) this.#label();
+  }
+
+  /** A recovery is current again if the next failure is retracted, but the check has not recovered. */
+  #relapse() {
+    return this.isRecovery ? this.node.troubleAfter(nameOf(this.record), this.record.time_stamp) : "";
+  }
+
+  #label() {
+    const element = this.element.querySelector(".label");
+    this.relapse = this.#relapse();
+    element.replaceChildren(...label(this.record.attributes, this.relapse));
+    element.hidden = !element.hasChildNodes();
   }
 
   /** A new peer's first record can arrive before its name. */
@@ -161,7 +171,7 @@ export class RowView {
 }
 
 /** Make the elements that show the trouble, the priority, the title and the tags of a record. */
-function label({ priority, title, tags = "", click = "" }) {
+function label({ priority, title, tags = "", click = "" }, relapse) {
   const shown = [];
   const add = (kind, text, name = "span") => {
     const element = document.createElement(name);
@@ -173,6 +183,7 @@ function label({ priority, title, tags = "", click = "" }) {
   const plain = plainTags(tags);
   const trouble = [...TROUBLES].find(([tag]) => plain.includes(tag));
   if (trouble) add("trouble", trouble[1]);
+  else if (relapse) add("trouble", `${relapse} since then`);
   const name = priorityName(priority) ?? priority;
   if (name !== "default") add("priority", name).dataset.priority = name;
   title &&= emojiOf(tags) + title;

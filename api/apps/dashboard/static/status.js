@@ -44,12 +44,23 @@ export class Status {
     this.clocks = [];
     this.hurriedAt = -Infinity;
     this.names = new Map();
+    this.checks = []; // of `/v1/status`
     this.totals = null; // of `/v1/topics`; those of `/v1/node` include hidden records
     setInterval(() => {
       // When the page opens on the cluster, even a hidden tab shows its state, in the title.
       if (!document.hidden || document.body.dataset.opens === "cluster") this.refresh();
     }, EVERY_MS);
     document.addEventListener("visibilitychange", () => document.hidden || this.refresh());
+    document.addEventListener("dayfly-status", (event) => {
+      this.checks = /** @type {CustomEvent} */ (event).detail.body?.checks ?? this.checks;
+    });
+  }
+
+  /** Return "failed" or "late" if the check of this name has become so after this time, or an empty text. */
+  troubleAfter(name, timeMs) {
+    const check = this.checks.find((each) => each.name === name);
+    const since = { failed: check?.last_report, late: check?.due_at }[check?.state];
+    return since > timeMs ? check.state : "";
   }
 
   /** The time by the node's clock, in Unix milliseconds. */

@@ -2,23 +2,13 @@
 // Only rows on the screen ask the node.
 
 import { fragmentOf } from "./address.js";
-import { ask } from "./ask.js";
 import { $ } from "./dom.js";
 import { age, plural } from "./format.js";
 import { put } from "./list.js";
+import { listed } from "./names.js";
 
 /** How often to ask after a new value, and without one: older values expire or are retracted. */
 const ASK_MS = { changed: 1000, quiet: 15_000 };
-
-/** Return the node's entry for a name in `/v1/series`, or undefined. With `brief`, its texts are cut. */
-export async function listed(name, { brief = false } = {}) {
-  const {
-    series: [first],
-  } = await ask(
-    `/v1/series?${new URLSearchParams({ prefix: name, limit: "1", brief: String(brief), partial: "1" })}`,
-  );
-  return first?.name === name ? first : undefined;
-}
 
 export class Summary {
   constructor(name) {

@@ -5,10 +5,14 @@ import { ask } from "./ask.js";
 import { $, element } from "./dom.js";
 import { count, duration, visible } from "./format.js";
 import { jobWords, sentence } from "./job.js";
-import { offers, send } from "./session.js";
+import { offers, send, session } from "./session.js";
 
 const SHOWN_MAX = 20;
 const ACTIONS = { waiting: "Cancel", encoding: "Cancel", dead: "Retry", cancelled: "Retry" };
+const NO_RIGHT = " To have it encoded, log in with a token that was made with --encode.";
+
+/** Without a session, the button asks for a login when it is used. */
+const mayEncode = () => !session.kind || session.encode;
 
 /** Give the rows on the screen their posters. With `more`, there are older jobs than those in `jobs`. */
 function showPosters(jobs, more) {
@@ -73,13 +77,14 @@ export class Videos {
       ariaLabel: `Encoding of ${name}`,
     });
     Object.assign(button, {
-      hidden: !action || !offers(action === "Retry" ? "post" : "retract"),
+      hidden: !action || !(action === "Retry" ? offers("post") && mayEncode() : offers("retract")),
       textContent: action,
       ariaLabel: `${action} ${name}`,
       onclick: () => this.#act(action, job.key),
     });
     left.textContent = `expires in ${duration(job.expires_at - this.status.now())}`;
-    words.textContent = jobWords(job);
+    words.textContent =
+      jobWords(job) + (action === "Retry" && offers("post") && !mayEncode() ? NO_RIGHT : "");
     return row;
   }
 
