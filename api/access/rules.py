@@ -51,7 +51,7 @@ CAUSE_LINES_MAX = 10
 # How many clients that a full store has refused are logged in a minute.
 FULL_LINES_MAX: Final = 20
 
-WRONG_SECRET: Final = (
+WRONG_GUESS: Final = (
     "the password or token is wrong; send a token as `Authorization: Bearer TOKEN` or as the password"
 )
 
@@ -272,7 +272,7 @@ class Access:
     def charge_guess(self, address: str, now_s: float) -> Problem:
         """Count a wrong secret, and return its refusal."""
         self._guesses.charge(address, 1, now_s)
-        problem = self._unauthorized(WRONG_SECRET)
+        problem = self._unauthorized(WRONG_GUESS)
         refused = self._statistics.requests_unauthorized
         self._log_rarely(
             "a client sent a wrong password or token", now_s, address=address, requests_unauthorized=refused

@@ -11,7 +11,7 @@ from quart import Blueprint, Response, request
 from api.access.browser import set_cookie
 from api.access.grant import Grant, Need, needs
 from api.access.policy import Exemption, exempt
-from api.access.rules import WRONG_SECRET
+from api.access.rules import WRONG_GUESS
 from api.access.sessions import RENEW_AFTER_S, Login, Session, Sessions, Term
 from api.errors import Problem
 from api.http.body import client_address
@@ -120,7 +120,7 @@ async def _subject(sessions: Sessions, passwords: Passwords, sent: LoginBody) ->
         raise _wrong()
     grant = sessions.access.authenticate(basic, address, trio.current_time())
     if isinstance(grant, Problem):
-        if grant.detail == WRONG_SECRET:  # Its advice is about a header, which a login does not have.
+        if grant.detail == WRONG_GUESS:  # Its advice is about a header, which a login does not have.
             raise _wrong()
         raise _wrong(grant.detail) if grant.status == 401 else grant
     if not subject:  # an open node takes any token as none
