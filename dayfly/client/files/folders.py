@@ -64,7 +64,7 @@ def read_folder(client: Client, prefix: str) -> FolderView:
     return transfer.retry(attempt, is_read=True)
 
 
-def retract_indexes(client: Client, prefix: str, query: Mapping[str, str | None]) -> RetractedIndexes:
+def retract_indexes(client: Client, prefix: str, query: Mapping[str, object]) -> RetractedIndexes:
     """Remove all that the indexes say about the folder. `query` may have `wait` and `timeout`."""
     given = urlencode({name: text for name, text in query.items() if text is not None})
     with client.ask("DELETE", f"{_path(prefix)}?{given}") as response:
