@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, Protocol
 
 import trio
 
+from api.feeds.current import CurrentFeed
 from api.feeds.fanout import Fanout
 from api.feeds.feed import Chunk, Feed, Prefix
 from api.feeds.resume import Checkpoints
@@ -27,6 +28,8 @@ from validator.name_filter import NameFilter
 
 # The other kinds send records only.
 KINDS_WITH_NOTICES: Final = ("sse", "ndjson", "ws")
+
+AnyFeed = Feed | CurrentFeed
 
 
 class KeepAlive(NamedTuple):
@@ -68,7 +71,7 @@ class Reader:
         self._wakeup = Wakeup()
         self._send_now: SendNow | None = None
         self._error: Exception | None = None
-        self.attached: list[Feed] = []
+        self.attached: list[AnyFeed] = []
         self._keep_alive = _NO_KEEP_ALIVE
         self._keep_alive_due_s = math.inf
         self.has_unsent = False
@@ -88,16 +91,23 @@ class Reader:
             self._watches.remove(watch)
             watch.select(())
 
-    def attach(self, feed: Feed) -> None:
+    def attach(self, feed: AnyFeed) -> None:
         """Send this feed to the client, until `detach` or `close`. A second call does nothing."""
-        if feed not in self.attached:
+        if feed in self.attached:
+            return
+        if isinstance(feed, CurrentFeed):
+            feed.open(self._mark_due, self.address)
+        else:
             feed.watch = self.watch(feed.prefix, feed.names)
-            self.attached.append(feed)
+        self.attached.append(feed)
 
-    def detach(self, feed: Feed) -> None:
+    def detach(self, feed: AnyFeed) -> None:
         self.attached.remove(feed)
-        self.unwatch(feed.watch)
-        self.feeds.checkpoints.discard(feed)
+        if isinstance(feed, CurrentFeed):
+            feed.close()
+        else:
+            self.unwatch(feed.watch)
+            self.feeds.checkpoints.discard(feed)
 
     def _mark_due(self) -> None:
         self.feeds.due[self] = None
@@ -107,7 +117,7 @@ class Reader:
         """Whether the reader may be sent a large chunk now."""
         return self.feeds.send_budget.full(self.address) is None
 
-    async def take(self, feed: Feed) -> Chunk | None:
+    async def take(self, feed: AnyFeed) -> Chunk | None:
         """Return the next chunk. A large one may have to wait, and is in the `SendBudget` until `release`."""
         chunk = feed.next_chunk(math.inf if self.has_room else SMALL_BYTES_MAX)
         if chunk is None and feed.is_behind:
@@ -198,7 +208,7 @@ class Reader:
         self.feeds.statistics.records[self.kind] += records
 
     async def chunks(
-        self, feed: Feed, send_now: SendNow, keep_alive: KeepAlive = _NO_KEEP_ALIVE
+        self, feed: AnyFeed, send_now: SendNow, keep_alive: KeepAlive = _NO_KEEP_ALIVE
     ) -> AsyncGenerator[bytes]:
         """Yield the data that `send_now` cannot write, until the node stops. `b""` asks for a flush."""
         self.attach(feed)
