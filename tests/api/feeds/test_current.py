@@ -194,7 +194,7 @@ async def test_a_check_that_begins_to_take_values_changes_the_value(monkeypatch)
         await put(it, "jobs/a", "notice", "?tags=report-missing")
         lines = await it.stream("?newest=1", AS_ADMIN)
         assert await told(lines, 2) == ["value jobs/a notice", "caught-up"]
-        assert await it.status(ADMIN, "PUT /v1/checks/jobs/a", {"every": "1h", "values": True}) < 300
+        assert await it.status(ADMIN, "PUT /v1/checks/jobs/a?in=1h&values=1") < 300
         assert await told(lines) == ["value jobs/a value"]
 
 
