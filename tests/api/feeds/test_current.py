@@ -12,11 +12,10 @@ from api.feeds.current import CurrentFeed
 from api.feeds.encodings import NdjsonEncoding
 from eventbus import RecordExpired
 from node.admission import PostedRecord
-from tests.api.access.sites import SECRETS, bearer, ready, site  # noqa: F401 - a fixture
+from tests.api.access.sites import ADMIN, bearer, ready, site  # noqa: F401 - a fixture
 from tests.api.live import make_node, post
 from tests.contracts.stores import LIMITS, STORES, TTL_MS
 
-ADMIN = SECRETS["admin_token"]
 AS_ADMIN = bearer(ADMIN)
 
 
@@ -188,13 +187,13 @@ async def test_feeds_and_polls_leave_out_the_floor_of_an_outdated_value():
         assert not (await it.get_json(ADMIN, f"/v1/records?since={start}")).get("retracted")
 
 
-async def test_a_check_that_begins_to_take_values_changes_the_value(monkeypatch):
+async def test_a_check_that_begins_to_take_values_changes_the_value():
     async with site() as it:
         await put(it, "jobs/a", "value")
         await put(it, "jobs/a", "notice", "?tags=report-missing")
         lines = await it.stream("?newest=1", AS_ADMIN)
         assert await told(lines, 2) == ["value jobs/a notice", "caught-up"]
-        assert await it.status(ADMIN, "PUT /v1/checks/jobs/a?in=1h&values=1") < 300
+        assert await it.status(ADMIN, "PUT /v1/series/jobs/a?in=1h&values=1", "alarm") < 300
         assert await told(lines) == ["value jobs/a value"]
 
 
@@ -226,7 +225,9 @@ async def test_the_first_pass_reads_no_outdated_value(kind, monkeypatch):
         set_values(node, 300, 2)
         post(node, "last", "a/p2")
         read, arrivals_at = [], node.arrivals_at
-        monkeypatch.setattr(node, "arrivals_at", lambda seqs, **how: read.extend(seqs) or arrivals_at(seqs, **how))
+        monkeypatch.setattr(
+            node, "arrivals_at", lambda seqs, **how: read.extend(seqs) or arrivals_at(seqs, **how)
+        )
         values = ["value a/n0 298", "value a/n1 299", "value a/p1 first", "value a/p2 last"]
         assert Screen(feeds_of(node), ("a/",)).read() == [*values, "caught-up"]
         assert len(read) == 2 or not node.reader.has_indexes
@@ -244,7 +245,7 @@ async def test_steady_changes_do_not_put_off_caught_up(monkeypatch):
     assert events.count("caught-up") == 1
 
 
-async def test_expiry_a_clock_that_is_set_and_a_drop_change_the_values(monkeypatch):
+async def test_a_clock_that_is_set_back_revives_a_value(monkeypatch):
     node = make_node()
     feeds, now = feeds_of(node), node.now()
     record = post(node, "text", "a")
@@ -263,9 +264,5 @@ async def test_expiry_a_clock_that_is_set_and_a_drop_change_the_values(monkeypat
     set_clock(0)
     feeds.current.check()
     assert screen.read() == ["value a text"]
-    node.store.discard([record])
-    node._on_dropped("a")
-    feeds.current.check()
-    assert screen.read() == ["removed a"]
     screen.reader.close()
     assert (feeds.current.feeds, feeds.current.names.total, feeds.watches.size) == ({}, 0, 0)

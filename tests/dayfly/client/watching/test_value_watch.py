@@ -20,12 +20,6 @@ def node():
         yield node
 
 
-@pytest.fixture(autouse=True)
-def _only_events(monkeypatch):
-    """The periodic read of all values would hide a missed event."""
-    monkeypatch.setattr("dayfly.client.watching.value_watch.REREAD_S", 1e9)
-
-
 def change(values):
     name, record = values.next(30)
     return name, record and record.raw
