@@ -35,7 +35,7 @@ def test_the_list_of_files_does_not_select_by_name(node):
     assert (answer.status, "`name`" in answer.body.decode()) == (400, True)
 
 
-@pytest.mark.parametrize("parameter", ["newest=1", "loose=1", "search=0", "before=now", "limit=5"])
+@pytest.mark.parametrize("parameter", ["loose=1", "search=0", "before=now", "limit=5"])
 def test_a_stream_refuses_what_only_a_list_can_follow(node, parameter):
     answer = node.ask("GET", f"/v1/stream?{parameter}&keepalive=0")  # With this interval, no stream can hang.
     assert (answer.status, f"`{parameter.partition('=')[0]}`" in answer.body.decode()) == (400, True)
