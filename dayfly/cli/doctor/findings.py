@@ -38,7 +38,7 @@ _SAME_KEY = "start both nodes with the same --key-file"
 # The advice for each code with which a peer can refuse a link.
 FIXES = {
     "cluster": "start both nodes with the same --cluster, or remove the --join that connects them",
-    "rules": "start all nodes with the same --ttl and the same --validator",
+    "rules": "start all nodes with the same ttl, validator, unsigned and keys in validator_key_file",
     "clock": f"{_SET_CLOCK}; {CLOCK_RISK}",
     "certificate": f"{_SET_CLOCK}; {CLOCK_RISK}",
     "version": "install the same version of dayfly on both machines",
