@@ -21,6 +21,8 @@ from dayfly.running.local import (
 )
 from node.http_client.connection import fingerprint_of
 from node.settings.self_signed import new_private_key, read_expiry, self_signed
+from node.settings.signing_keys import new_keys
+from storage.data_dir import replace_file
 from tests.api.nodes import lone_node
 from tests.certificates import FAULTS, make_certificate, make_malformed_certificate
 from tests.dayfly.cli.fake_nodes import impostor
@@ -235,3 +237,20 @@ def test_an_unexpected_error_in_a_reload_is_reported_and_changes_nothing(tmp_pat
         assert done.code == 1
         assert "the old ones stay in use: an internal error, KeyError('a bug'); keys reloaded" in done.err
         assert ssl.get_server_certificate(("127.0.0.1", node.port)) == old
+
+
+def test_a_changed_list_of_publishers_needs_a_restart(tmp_path, keys, reload):
+    (_, first), (colleague, second) = new_keys("news"), new_keys("news")
+    listed = tmp_path / "publishers"
+    replace_file(listed, f"{first.line}\n".encode())
+    replace_file(tmp_path / "colleague.key", colleague.line.encode())
+    with lone_node(
+        "--key-file", str(keys), "--validator", "ed25519", "--validator-key-file", str(listed)
+    ) as node:
+        listed.write_text(f"# A comment changes nothing.\n{first.line}\n")
+        assert reload().code == 0
+        listed.write_text(f"{first.line}\n{second.line}\n")
+        done = reload()
+        assert (done.code, "needs a restart" in done.err) == (1, True), done.err
+        refused = dayfly("post", "--sign", str(tmp_path / "colleague.key"), "hello", "--node", node.url)
+        assert "its key is not on the list" in refused.err

@@ -83,6 +83,8 @@ KINDS: dict[str, tuple[str, str, str, Any]] = {
     "ntfy_phone_url": ("http://a", "http://b", "http://c:80", ("http://c",)),
     "downloads_max": ("4", "5", "6", 6),
     "validator": ("md5", "ed25519", "hmac-sha256", "hmac-sha256"),
+    "drop_publisher": ("a@1", "b@2", "c@3", frozenset({"c@3"})),
+    "unsigned": ("a/", "b/", "ops", frozenset({"ops/"})),
     "validator_key_file": ("/one", "/two", "/three/3", Path("/three/3")),
     "log_format": ("text", "text", "json", "json"),
     "log_level": ("debug", "info", "error", "error"),
@@ -100,6 +102,7 @@ TOGETHER: dict[str, dict[str, Sequence[str]]] = {
     "auth_password": {"auth_user": ["x"]},
     "validator": {"validator_key_file": ["f"]},
     "validator_key_file": {"validator": ["ed25519"]},
+    "unsigned": {"validator": ["ed25519"], "validator_key_file": ["f"]},
 }
 """Settings that are valid only together with another one."""
 
@@ -391,6 +394,9 @@ BAD: list[tuple[str, str, str]] = [
     ("validator", "sha1", "md5, hmac-sha256, ed25519"),
     ("validator", "MD5", "md5, hmac-sha256, ed25519"),
     ("validator", "ed25519", "needs a --validator-key-file"),
+    ("unsigned", "ops/", "only for --validator ed25519"),
+    ("unsigned", "news/sport/", "not one segment"),
+    ("unsigned", ".later/", "not one segment"),
     ("validator-key-file", "a\0b", "is not a path"),
     ("log-format", "xml", "auto, text, json"),
     ("log-level", "INFO", "debug, info, warning, error"),

@@ -1,16 +1,15 @@
 """Whether `init` and `join` have a machine watched."""
 
 import tomllib
-from types import SimpleNamespace
 
 import pytest
 
-from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
 from node import system
 from node.settings.config import load
 from node.settings.folders import config_folder
 from node.settings.sources import gather
 from tests.dayfly.cli.init_home import files, home, run  # noqa: F401 - a fixture
+from tests.dayfly.cli.init_home import inviter as inviter
 
 pytestmark = pytest.mark.usefixtures("home")
 
@@ -34,20 +33,6 @@ def supplies(tmp_path, monkeypatch):
                 (folder / name).write_text(f"{text}\n")
 
     return add
-
-
-@pytest.fixture
-def inviter(monkeypatch):
-    key = ClusterKey(bytes(range(SECRET_BYTES))).line
-    welcome = SimpleNamespace(name="desk", keys=[key], settings={}, signing_keys="", peers=[], used=False)
-
-    def fetch(*_):
-        welcome.used = True
-        return welcome, "127.0.0.1:1"
-
-    monkeypatch.setattr("dayfly.cli.access.join._fetch", fetch)
-    monkeypatch.setattr("dayfly.cli.access.join.parse_invitation", lambda _: SimpleNamespace(rekey=False))
-    return welcome
 
 
 def written():
