@@ -1,11 +1,13 @@
 """Ask all nodes whether they hold a change of a table.
 
 A poll is flooded, and each answer goes back the way that the poll came, so this needs no routing table. A
-node answers once it holds the keys and has tried to save them.
+node answers once it holds the keys and has tried to save them. It names its peers and the nodes that it has
+lost, because the asking node may not know them.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any
 
 from msgspec.structs import replace
@@ -44,7 +46,8 @@ class _Poll:
 class Polls:
     """The open polls of one table, our own and those that this node passes on.
 
-    `saved_version` is the version of the table on the disk, or None on a node without one.
+    `saved_version` is the version of the table on the disk, or None on a node without one. `linked` and
+    `lost` return the nodes that an answer names, by id.
     """
 
     def __init__(self, node_id: bytes, table: Table[Any], peers: Collection[bytes]) -> None:
@@ -54,6 +57,8 @@ class Polls:
         self._polls: dict[tuple[bytes, int], _Poll] = {}  # oldest first
         self._name, self._access = "", 0
         self.saved_version: int | None = None
+        self.linked: Callable[[], Mapping[bytes, str]] = dict
+        self.lost: Callable[[], Mapping[bytes, str]] = dict
 
     def introduce(self, ours: Hello) -> None:
         self._name, self._access = ours.name, ours.access
@@ -129,8 +134,6 @@ class Polls:
             return []
         poll.answered = True
         asked = poll.message
-        return self.answered(
-            self._table.answer_message(
-                asked.origin, asked.number, self._node_id, self._name, state, self._access
-            )
-        )
+        linked, lost = (list(islice(nodes().items(), m.NAMED_MAX)) for nodes in (self.linked, self.lost))
+        own = self._node_id, self._name, state, self._access
+        return self.answered(self._table.answer_message(asked.origin, asked.number, *own, 0, linked, lost))
