@@ -84,3 +84,26 @@ def test_a_full_store_is_told_once(open_tab):
         expect(tab.page.locator("#health-words")).to_contain_text("Connected")
         assert tab.page.text_content("#trouble") == ""
         tab.close()
+
+
+def test_a_node_that_is_behind_says_so_and_no_topic_is_cut_in_half(open_tab):
+    def behind(route):
+        answer = route.fetch()
+        health = answer.headers["dayfly-health"].replace("ok", "behind")
+        route.fulfill(response=answer, headers=answer.headers | {"dayfly-health": health})
+
+    with single() as node:
+        for number in range(12):
+            node.post("x", f"topic-{number}/1")
+        tab = open_tab(node)
+        page, chips = tab.page, tab.page.locator("#topics a")
+        expect(chips).to_have_count(13)
+        panel, boxes = page.locator("#topics").bounding_box(), [chip.bounding_box() for chip in chips.all()]
+        edge = panel["y"] + panel["height"]
+        assert [box for box in boxes if box["y"] < edge < box["y"] + box["height"]] == []
+
+        page.route("**/v1/node", behind)
+        expect(page.locator("#trouble")).to_contain_text("may be outdated")
+        page.unroute_all(behavior="wait")
+        expect(page.locator("#trouble")).to_be_empty()
+        tab.close()

@@ -135,6 +135,23 @@ def test_a_link_leads_through_the_login_and_shows_only_what_the_token_may_read(n
 
 
 @needs_ffmpeg
+def test_retry_is_offered_only_with_the_right_to_encode(node, tab):
+    page, video = tab.page, {"name": "b.mp4", "mimeType": "video/mp4", "buffer": clip("plain.mp4")}
+    for encode in (False, True):
+        page.context.clear_cookies()
+        page.goto(node.url)
+        rights = {"read": ["clips/"], "post": ["clips/"], "encode": encode}
+        log_in(page, admin(node, "POST", "/v1/admin/tokens", name=f"clips{encode:d}", **rights)["token"])
+        tab.follows()
+        if not encode:
+            page.set_input_files("#files-input", video)
+            shows(page, "#videos", "made with --encode")
+        shows(page, "#videos", "Not encoded.")
+        expect(page.locator("#videos button:visible")).to_have_text(["Retry"] * encode)
+        page.goto("about:blank")
+
+
+@needs_ffmpeg
 def test_an_account_uploads_and_plays_a_video(node, tab):
     page = tab.page
     admin(node, "POST", "/user", user_name="bob", pwd="hunter2")

@@ -3,11 +3,14 @@
 import pytest
 from playwright.sync_api import expect
 
+from dayfly import Client
+from node.settings.signing_keys import new_keys
 from tests.dashboard.accessibility import violations
 from tests.dashboard.conftest import single
 from tests.dashboard.tab import Tab
 from tests.dashboard.uploads import drop, says
 from tests.processes import wait_until
+from validator.floors import NAME, floor_id
 
 pytestmark = pytest.mark.heavy
 
@@ -138,6 +141,21 @@ def test_a_late_answer_brings_no_retracted_value_back(node, tab):
     tab.wait_rows("race/marker", 1)
     held[0][0].fulfill(response=held[0][1])
     shows(tab, "race/value", "one")
+
+
+def test_a_floor_alone_removes_the_row_of_its_name(open_tab, tmp_path):
+    """With `ed25519`, the node cannot add a tombstone for each value."""
+    for name, key in zip(("secret", "public"), new_keys("w"), strict=True):
+        (tmp_path / name).touch(0o600)
+        (tmp_path / name).write_text(key.line)
+    with single("--validator", "ed25519", "--validator-key-file", str(tmp_path / "public")) as node:
+        client = Client(node.url, signing_key_file=str(tmp_path / "secret"))
+        stamps = [client.set(name, name).time_stamp for name in ("w/stays", "w/goes")]
+        tab = open_tab(node)
+        shows(tab, "w/", "w/goes", "w/stays")
+        client.retract(floor_id(NAME, "w/goes", max(stamps)))
+        shows(tab, "w/", "w/stays")
+        tab.close()
 
 
 def test_a_used_id_gets_a_new_value(node, tab):

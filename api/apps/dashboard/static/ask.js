@@ -7,10 +7,18 @@ export const LARGE_TIMEOUT_MS = 180_000;
 
 /** GET JSON from the node. Throws on an error status, and if the node is silent. */
 export async function ask(path, timeoutMs = TIMEOUT_MS) {
-  const answer = await fetch(path, { headers: PAGE, signal: AbortSignal.timeout(timeoutMs) });
+  return (await answerTo(path, {}, timeoutMs)).json();
+}
+
+/** Like `ask`, but with more headers, and resolves to the whole response. */
+export async function answerTo(path, headers, timeoutMs = TIMEOUT_MS) {
+  const answer = await fetch(path, {
+    headers: { ...headers, ...PAGE },
+    signal: AbortSignal.timeout(timeoutMs),
+  });
   if (answer.status === 401) checkSession();
   if (!answer.ok) throw new Error(`${path}: ${answer.status}`);
-  return answer.json();
+  return answer;
 }
 
 /** GET `/v1/ROUTE/NAME` from a node that has caught up. Return the body, or else the trouble in words. */

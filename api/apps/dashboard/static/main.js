@@ -112,8 +112,10 @@ const listener = {
   notice: (event) => {
     if (["expired", "retracted", "superseded"].includes(event.event)) topics.changed();
     if (event.event === "expired") feed.remove(event.digest);
-    else if (event.event === "retracted") feed.retracted(event);
-    else if (event.event === "superseded") feed.remove(event.loser);
+    else if (event.event === "retracted") {
+      feed.retracted(event);
+      document.dispatchEvent(new Event("dayfly-retracted"));
+    } else if (event.event === "superseded") feed.remove(event.loser);
     else if (event.event === "peer") status.refresh();
   },
 };

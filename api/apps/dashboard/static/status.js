@@ -1,9 +1,10 @@
 // Loads the state of the node and its peers every two seconds, and shows it in the cluster's panel.
 // Only the node judges whether all is fine, and line.js shows its verdict. This panel states facts.
 
-import { ask } from "./ask.js";
+import { answerTo, ask } from "./ask.js";
 import { $ } from "./dom.js";
 import { count, duration, visible } from "./format.js";
+import { put } from "./list.js";
 import { readsEverything } from "./session.js";
 
 const EVERY_MS = 2000;
@@ -16,6 +17,8 @@ const CLOCKS_MAX = 8;
 const NO_WEBSOCKET =
   "No live updates: the node answers, but its WebSocket fails. " +
   "A proxy must pass on Upgrade, Connection and Host.";
+
+const BEHIND = "This node is fetching the records that it missed, so what it shows may be outdated.";
 
 /** Begins the sentence about a node that shares its records with others. */
 export const CONNECTED = "Connected: ";
@@ -37,6 +40,7 @@ export class Status {
     this.nodes = []; // this node first, then by name
     this.heard = 0; // nodes that announce themselves and cannot be reached
     this.connected = false;
+    this.isBehind = false;
     this.follows = true; // false if the page may not read, and so has no WebSocket
     this.refusals = 0; // failed WebSocket handshakes since a plain request last failed
     this.offsetMs = 0; // the node's clock minus the browser's
@@ -100,7 +104,8 @@ export class Status {
     this.refreshing = true;
     try {
       const start = Date.now();
-      const node = await ask("/v1/node");
+      const answer = await answerTo("/v1/node", { prefer: "health" });
+      const node = await answer.json();
       const end = Date.now();
       this.#clock(node.wall_ms - (start + end) / 2, end - start);
       const {
@@ -110,6 +115,7 @@ export class Status {
         former_names: former = {},
       } = readsEverything() ? await ask("/v1/peers") : NO_PEERS;
       this.node = node;
+      this.isBehind = node.ready && answer.headers.get("dayfly-health") === "behind";
       this.connected ||= !this.follows;
       this.heard = Object.keys(heard).length;
       for (const [id, name] of Object.entries(former)) this.names.set(id, visible(name));
@@ -179,8 +185,8 @@ export class Status {
       $("health").dataset.state = state;
       $("health").querySelector("use").setAttribute("href", `#mark-${state}`);
       $("health-words").textContent = words;
-      $("trouble").textContent = words === NO_WEBSOCKET ? words : "";
     }
+    put($("trouble"), words === NO_WEBSOCKET ? words : this.isBehind && this.connected ? BEHIND : "");
     this.onConnection(state, words);
     if (!node) return;
     $("node-name").textContent = node.name;

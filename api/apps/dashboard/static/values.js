@@ -12,7 +12,7 @@ import { nameOf } from "./series.js";
 /** How many values the panel shows at first, and the most that the node lists at once. */
 const SHOWN = { first: 8, most: 1000 };
 const TICK_MS = 250;
-/** How often to ask after a new value, and without one: values also expire or are retracted. */
+/** How often to ask after a new value or a retraction, and without one: values also expire. */
 const ASK_MS = { changed: 1000, quiet: 5000 };
 /**
  * The node goes through every value for a plot, so a long series is plotted less often: 60,000 values once a
@@ -28,6 +28,7 @@ export function start(node) {
   document.addEventListener("dayfly-records", (event) =>
     panel.arrived(/** @type {CustomEvent} */ (event).detail),
   );
+  document.addEventListener("dayfly-retracted", () => (panel.changed ||= panel.values.size > 0));
   setInterval(() => panel.tick(), TICK_MS);
   panel.tick();
 }
