@@ -120,11 +120,16 @@ def test_a_scheduled_message_is_cancelled_only_in_its_panel(node, tab):
     assert [entry(node, "home/bins")[key] for key in ("plan", "count")] == [None, 2]
 
 
-def test_the_only_value_goes_without_one_that_came_during_the_question(node, tab):
+def test_the_only_value_goes_with_its_name_unless_another_came_during_the_question(node, tab):
     put(node, "door/state", "open")
     ask(tab, "door/state", "Retract")
     put(node, "door/state", "shut")
     choose(tab, "Retract", "door/state is now “shut”")
+    shows(tab, "door/state", "shut")
+    ask(tab, "door/state", "Retract")
+    cursor = node.get("/v1/records")["next"]
+    choose(tab, "Retract", "door/state has no value now")
+    assert floor_id(NAME, "door/state") in node.get(f"/v1/records?since={cursor}")["retracted"]
 
 
 def test_a_late_answer_brings_no_retracted_value_back(node, tab):
