@@ -15,6 +15,7 @@ If this is stamped in the future:
   less. Once the clock is within two minutes of the stamp, it holds until its stated end.
 - the notice that a machine is down: the machine still posts that it is back.
 - the last post to a name, by over a minute: a scheduled message under it is refused, unless it is a check.
+  A value is stamped after it (`SeriesOrder`).
 
 To a clock that is behind, every time is from the future. So the rule applies only to reading: it is no reason
 to write or delete anything, and no merge uses it. Definitions, destinations, tombstones and revocations

@@ -22,6 +22,13 @@ class AdmissionHooks:
         """Return the time of the newest known record of a series, or 0. A post to it is stamped later."""
         return 0
 
+    def current_ms(self, name: str) -> int:
+        """Return the time that a value must pass to become current and stay so, or 0.
+
+        It is asked only if a `newest_ms` is far ahead. That also counts what no value competes with.
+        """
+        return 0
+
     def alarm_part(self, record: Record) -> str | None:
         """Return which part of a full store's room for alarms a record from a node may use, if any."""
         return None
@@ -41,7 +48,7 @@ class AdmissionHooks:
         """Called with a record that a tombstone has replaced, before the event, which has only its digest."""
 
     def on_no_room(self, record: Record, wall_ms: int) -> None:
-        """Called for each valid record with attributes that a full store has refused."""
+        """Called for each valid record with attributes that is refused for want of room, or of a stamp."""
 
 
 class HookFailed(Exception):
@@ -86,6 +93,17 @@ class GuardedHooks:
                 self._guard.note_failure(part, error)
                 raise HookFailed(part) from error
         return times_ms
+
+    def current_ms(self, name: str) -> int:
+        """Return the latest `current_ms` of all applications. Raises HookFailed, like `newest_times_ms`."""
+        time_ms = 0
+        for hooks, part in self._hooks:
+            try:
+                time_ms = max(time_ms, hooks.current_ms(name))
+            except Exception as error:
+                self._guard.note_failure(part, error)
+                raise HookFailed(part) from error
+        return time_ms
 
     def alarm_part(self, record: Record) -> str | None:
         """Return the first part of the room for alarms that a hook grants. A hook that fails grants none."""

@@ -14,9 +14,11 @@ from typing import NamedTuple
 
 from cluster.protocol.engine_io import Now
 from node.admission import is_hidden
+from node.admission.floors import Floors
 from node.admission.series_order import FOLLOWED_MS_MAX
 from storage import Store, StoreReader, StoreUnreadable
 from validator import FUTURE_MS_MAX, Record
+from validator.floors import NAME, floor_of, subject_of
 from validator.series import has_series, is_notice, is_planned, name_of, rank_of
 
 # Records that are less far ahead reach the peers by themselves, a few minutes late. Values cannot wait,
@@ -49,10 +51,11 @@ class Suspects:
             a clock that a peer agreed with.
     """
 
-    def __init__(self, store: Store, check: Callable[[], Now]) -> None:
+    def __init__(self, store: Store, floors: Floors, check: Callable[[], Now]) -> None:
         self.trusted_seq = store.statistics().seq
         self._store = store
         self._reader = StoreReader(store)
+        self._floors = floors
         self._check = check
         self._spans = deque[_Span]()
         self._jumps = 0
@@ -85,7 +88,7 @@ class Suspects:
         when the disk cannot be read.
         """
         jumps = self._jumps
-        newest: dict[str, int] = {}
+        newest: dict[str, int] = {}  # the last rank of each name, by its `subject_of`
         while self._spans and self._spans[0].ended_s <= ended_by_s:
             wall_ms = self._check().wall_ms
             if self._jumps != jumps:
@@ -104,65 +107,76 @@ class Suspects:
             self._spans.popleft()
             if arrived and (rest := range(arrived[-1][0] + 1, span.seqs.stop)):
                 self._spans.appendleft(span._replace(seqs=rest))
-            yield list(_true_times(records, span, wall_ms, newest)), wall_ms
+            yield list(self._true_times(records, span, wall_ms, newest)), wall_ms
 
     def _note_earlier_values(
         self, page: Sequence[Record], span: _Span, wall_ms: int, newest: dict[str, int]
     ) -> None:
-        """Raise `newest` to the values that were stored before this page, and have kept their stamps.
+        """Raise `newest` to the values and floors that were stored before this page, and keep their stamps.
 
-        They are no suspects, as after a restart, although the same clock may have stamped them.
+        The same clock may have stamped them, although they are no suspects, as after a restart.
         """
         values = list(filter(_is_value, page))
-        names = set(map(name_of, values))
-        if not names:
-            return
-        floor_ms = min(value.time_stamp for value in values) + span.set_ms
+        names = {subject_of(name): name for name in map(name_of, values)}
+        floor_ms = min((value.time_stamp for value in values), default=0) + span.set_ms
         seq = span.seqs.start
         while names and (
             earlier := self._reader.candidates(
-                seq, wall_ms, len(names), backwards=True, floor_ms=floor_ms, names=names
+                seq, wall_ms, len(names), backwards=True, floor_ms=floor_ms, names=set(names.values())
             )
         ):
             for _, record in earlier:
-                name, rank_ms = name_of(record), rank_of(record)[0]
-                if name in names and rank_ms >= floor_ms and record.raw and not is_notice(record):
-                    _raise(newest, name, rank_ms, wall_ms)
-                    names.remove(name)
+                subject, rank_ms = _place_of(record)
+                if subject in names and rank_ms >= floor_ms:
+                    _raise(newest, subject, rank_ms, wall_ms)
+                    del names[subject]
             seq = earlier[-1][0]
 
+    def _true_times(
+        self, page: Sequence[Record], span: _Span, wall_ms: int, newest: dict[str, int]
+    ) -> Iterator[tuple[Record, int]]:
+        """Yield the records that are set back, with their new stamps.
 
-def _true_times(
-    page: Sequence[Record], span: _Span, wall_ms: int, newest: dict[str, int]
-) -> Iterator[tuple[Record, int]]:
-    """Yield the records that are set back, with their new stamps. `newest` has the last rank of each name.
-
-    No value falls behind an earlier one of its name. If that one is still ahead, the value keeps its stamp.
-    """
-    names = {name_of(record) for record in page if _is_value(record)}
-    for record in page:
-        name, rank_ms, true_ms = name_of(record), rank_of(record)[0], record.time_stamp + span.set_ms
-        # A record whose id is a name is a value too, as the first version of a file is.
-        is_in_series = not is_hidden(record) and (has_series(record) or name in names)
-        # The message of an earlier plan has its due time as its stamp, and every node makes the same.
-        is_set_back = rank_ms >= span.since_ms and (
-            is_in_series or record.time_stamp >= wall_ms + FAR_AHEAD_MS
-        )
-        if is_in_series and not is_notice(record):
-            if is_set_back and not is_planned(record):  # The rank of a plan's message is in its label.
-                true_ms = max(true_ms, newest.get(name, 0) + 1)
+        No value falls behind an earlier one of its name, or below a floor that it was posted above. If that
+        is still ahead, the value keeps its stamp.
+        """
+        names = {name_of(record) for record in page if _is_value(record)}
+        for record in page:
+            name, true_ms = name_of(record), record.time_stamp + span.set_ms
+            subject, rank_ms = _place_of(record)
+            # A record whose id is a name is a value too, as the first version of a file is.
+            is_in_series = not is_hidden(record) and (has_series(record) or name in names)
+            # The message of an earlier plan has its due time as its stamp, and every node makes the same.
+            is_set_back = rank_ms >= span.since_ms and (
+                is_in_series or record.time_stamp >= wall_ms + FAR_AHEAD_MS
+            )
+            # The rank of a plan's message is in its label, and so stays.
+            if is_set_back and is_in_series and subject and not is_planned(record):
+                true_ms = max(true_ms, newest.get(subject, 0) + 1)
+                # The floor that outdates a value is stored after the successor that needs it.
+                if self._floors.retracted_ms(name) < self._floors.ended_ms(name) < record.time_stamp:
+                    true_ms = max(true_ms, self._floors.ended_ms(name) + 1)
                 is_set_back = true_ms < min(record.time_stamp, wall_ms + FUTURE_MS_MAX)
                 rank_ms = true_ms if is_set_back else rank_ms
-            _raise(newest, name, rank_ms, wall_ms)
-        if is_set_back:
-            yield record, true_ms
+            if subject and (is_in_series or record.is_tombstone):
+                _raise(newest, subject, rank_ms, wall_ms)
+            if is_set_back:
+                yield record, true_ms
+
+
+def _place_of(record: Record) -> tuple[str, int]:
+    """Return the `subject_of` the name whose later values must outrank this record, or "", and its rank."""
+    if (floor := floor_of(record)) is not None and floor.kind == NAME:
+        return floor.subject, floor.time_ms
+    is_ignored = is_hidden(record) or is_notice(record)
+    return "" if is_ignored else subject_of(name_of(record)), rank_of(record)[0]
 
 
 def _is_value(record: Record) -> bool:
     return has_series(record) and not (is_hidden(record) or is_notice(record))
 
 
-def _raise(newest: dict[str, int], name: str, rank_ms: int, wall_ms: int) -> None:
+def _raise(newest: dict[str, int], subject: str, rank_ms: int, wall_ms: int) -> None:
     # Behind a value that is further ahead, the later ones would expire everywhere else without being seen.
     if rank_ms < wall_ms + FOLLOWED_MS_MAX:
-        newest[name] = max(newest.get(name, 0), rank_ms)
+        newest[subject] = max(newest.get(subject, 0), rank_ms)

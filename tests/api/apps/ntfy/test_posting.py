@@ -11,7 +11,7 @@ from api.access.topics import credentials_in, posts_by_get
 from api.apps.ntfy.bodies import read_json
 from api.apps.ntfy.posting import BINARY, NtfyParams, end_of, record_of
 from api.errors import Problem
-from node.admission import PostedRecord
+from node.admission import Notification, PostedRecord
 
 
 def made(
@@ -100,7 +100,7 @@ def test_json_wins_over_headers_and_needs_only_a_topic() -> None:
         "tags": "a,b",
         "actions": '[{"action":"http","label":"Go","url":"http://a.b"}]',
     }
-    assert made(b"", json='{"topic": "t", "actions": [], "tags": []}') == PostedRecord("triggered", "t/1")
+    assert made(b"", json='{"topic": "t", "actions": [], "tags": []}') == Notification("triggered", "t/1")
 
 
 def test_a_message_that_should_not_be_kept_lives_for_a_minute() -> None:
@@ -117,7 +117,7 @@ def test_encrypted_messages_become_base64() -> None:
 def test_a_notification_ends_with_a_record_of_its_own() -> None:
     """The text of this record is the name of the notification. A record without text would mean something
     else."""
-    ended = PostedRecord("disk", "t/1", None, {"series": "disk", "ends": "clear"})
+    ended = Notification("disk", "t/1", None, {"series": "disk", "ends": "clear"})
     assert end_of("t/1", "disk", "clear") == ended
 
 
