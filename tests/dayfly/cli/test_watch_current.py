@@ -70,11 +70,23 @@ def test_a_missing_name_is_refused(run):
     assert "needs a name" in done.err
 
 
-def test_a_token_that_would_get_no_changes_is_refused(tmp_path):
+@pytest.mark.parametrize("others", [0, 40])
+def test_a_token_needs_only_the_name_and_is_refused_for_another(tmp_path, others):
     file = tmp_path / "tokens"
     file.touch(0o600)
-    file.write_text(f"v1 lamp sha256:{key_of('lamp').hex()} read=home/lamp*\n")
+    rights = "read=home/room/lamp* read=home/lamp* post=home/"
+    file.write_text(f"v1 lamp sha256:{key_of('lamp').hex()} {rights}\n")
+    # With so many names, the command asks for their folders.
+    names = [f"--name=home/room/lamp{number}" for number in range(others)] or ["--name=home/lamp"]
     with run_node(private=True, tokens_file=file) as node:
-        done = dayfly("watch", "--current", "--name", "home/lamp", "--node", node.url, "--token", "lamp")
-    assert done.code == 1
-    assert "must be allowed to read 'home/'" in done.err
+        command = ("watch", "--current", "--node", node.url, "--token", "lamp", *names)
+        done = dayfly(*command, "--name", "home/door")
+        assert done.code == 1
+        assert "'home/" in done.err
+        with running(*COMMAND, *command) as watch:
+            watch.wait_for("has no value")
+            client = Client(node.url, token="lamp")
+            client.set("home/room/lamp-other", "unasked")
+            client.set(names[0].removeprefix("--name="), "keepalive")
+            watch.wait_for("keepalive")
+            assert "unasked" not in watch.log.read_text()

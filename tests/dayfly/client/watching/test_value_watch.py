@@ -124,13 +124,13 @@ def test_every_watch_ends_on_the_newest_values_after_faults(seed):
             work(10)
         for node in c.nodes:
             node.wait_ready()
-        clients[0].set("flags/last", "lasts")
+        clients[0].set("flags/last", "superseded")
         clients[0].set("flags/last", "expires", ttl=10)
 
         def agree():
             read()
             time.sleep(0.3)
-            if clients[0].newest("flags/last").raw != "lasts":
+            if clients[0].newest("flags/last") is not None:
                 return False
             for name in (*NAMES, "flags/last"):
                 records = [client.newest(name) for client in clients[:3]]
