@@ -70,6 +70,8 @@ def requests_under(prefix, value_id):
     tombstone = {"dayfly_signature": sign("")}
     row = {"id": f"{prefix}batched", "size": len(FORGED), "sha256": sha256(FORGED.encode()).hexdigest()}
     batch = f"{json.dumps(row)}\n{FORGED}"
+    form = f'--B\r\nContent-Disposition: form-data; name="file"; filename="a"\r\n\r\n{FORGED}\r\n--B--\r\n'
+    as_form = {"content_type": "multipart/form-data; boundary=B"}
     tus = {
         "tus_resumable": "1.0.0",
         "upload_length": str(len(FORGED)),
@@ -86,6 +88,8 @@ def requests_under(prefix, value_id):
         ("PUT", f"/v1/series/{prefix}job?in=1h&back=back", FORGED, {}),
         ("PUT", f"/v1/series/{prefix}job?in=1h&back=back&failure=broke", FORGED, {}),
         ("PUT", f"/v1/checks/{prefix}defined?in=1h", FORGED, {}),
+        ("POST", f"/v1/ping/{prefix}pinged?create=1", FORGED, {}),
+        ("GET", f"/{prefix}publish?message={FORGED}", None, {}),
         ("POST", f"/{prefix[:-1]}", FORGED, {}),
         ("POST", f"/{prefix[:-1]}", FORGED, {"delay": "1h"}),
         ("PUT", f"/{prefix[:-1]}", FORGED, {"filename": "a.txt"}),
@@ -94,6 +98,8 @@ def requests_under(prefix, value_id):
         ("PUT", f"/{prefix}item/clear", None, {}),
         ("DELETE", f"/{prefix}item", None, {}),
         ("PUT", f"/v1/files/{prefix}photo?version=1", FORGED, {}),
+        ("POST", f"/v1/files?id={prefix}form", form, as_form),
+        ("POST", f"/upload/{prefix}legacy", form, as_form),
         ("POST", "/v1/file-batches", batch, {"content_type": "application/octet-stream"}),
         ("POST", f"/v1/uploads?id={prefix}resumed", FORGED, tus),
         ("DELETE", f"/v1/records/{prefix}plain", None, {}),
@@ -170,6 +176,30 @@ def test_strangers_cannot_retract_unsigned_records_on_an_open_node(keys):
 
 
 @pytest.mark.heavy
+def test_nodes_make_and_obey_floors_under_an_unsigned_prefix(keys):
+    with cluster(*signed(keys)) as made:
+        cut_off, other = (made.add(multicast=False).wait_ready() for _ in range(2))
+        writer = Client(cut_off.url)
+        writer.set("ops/road", "closed")
+        writer.set("ops/road", "open again", ttl="10s")
+        late = writer.set("ops/item", "withdrawn")
+        Client(other.url).retract_series("ops/item")
+        made.add(
+            *(word for n in (cut_off, other) for word in ("--join", n.get("/v1/node")["peer"])),
+            multicast=False,
+        )
+        for each in made.nodes:
+            client = Client(each.wait_ready().url)
+            wait_until(lambda client=client: [*client.history("ops/road")], "the history has arrived")
+            wait_until(lambda client=client: client.newest("ops/road") is None, "no value is current")
+            wait_until(
+                lambda each=each: each.ask("PUT", f"/v1/records/{late.id}", "withdrawn").status == 410,
+                "it is erased",
+            )
+            assert [record["raw"] for record in each.listing()] == ["closed"]
+
+
+@pytest.mark.heavy
 def test_a_late_check_and_a_dead_machine_ring_a_phone(keys, receiver, tmp_path):
     def rings(text):
         wait_until(lambda: receiver.count("ntfy", text), f"the phone shows {text!r}")
@@ -183,7 +213,7 @@ def test_a_late_check_and_a_dead_machine_ring_a_phone(keys, receiver, tmp_path):
         wait_until(lambda: all(peer["member"] for n in made.nodes for peer in n.peers), "all are members")
         added = dayfly("notify", "add", "phone", receiver.url("ntfy"), "--node", desk.url)
         assert added.code == 0, added.err
-        Client(shop.url).expect("ops/backup", "10s", text="the backup is late")
+        Client(shop.url).expect("ops/backup", "10s", "the backup is late")
         Client(desk.url, signing_key_file=keys / "news.key").set("news/item", "true", wait="all")
         shop.kill()
         rings("the backup is late")

@@ -222,7 +222,7 @@ def test_a_journal_is_opened_only_with_keys_its_records_pass(tmp_path: Path, key
     listed.write_text(f"{news}\n")
     refused = dayfly("up", "--http", "127.0.0.1:0", "--no-multicast", *ED25519, str(listed), *data)
     assert refused.code == 1
-    assert "1 records" in refused.err
+    assert "no listed key has signed: 1 of alerts." in refused.err
     listed.write_text(f"{news}\n{(keys / 'publishers').read_text()}")
     with lone_node(*ED25519, str(listed), *data) as node:
         assert node.records == 1
