@@ -25,7 +25,7 @@ def test_the_page(tmp_path):
             client.set("home/temp", "23")
             watch.wait_for("it is now 23 degrees")
         client.set("home/temp", "none")
-        with nas.in_background(page.take("while read")) as loop:
+        with nas.in_background(page.take("newest=1")) as loop:
             loop.wait_for("it is now none")
             client.retract_series("home/temp")
             loop.wait_for("it is now unknown")
