@@ -17,7 +17,7 @@ class Reach(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         ok: how many nodes are known to hold the record, including this one.
-        of: how many nodes the cluster had when the record was posted.
+        of: how many nodes were waited for: those that this node knew, and all that the others have named.
         ms: how long the client has waited, in milliseconds.
         scope: `tree` in a large cluster, where nodes ask each other; otherwise empty.
         peers: the other nodes that hold the record, the fastest first. Empty for a batch or a large cluster.

@@ -43,6 +43,8 @@ from validator.series import name_in, value_id
 # A wait polls often at first, because a small file spreads within milliseconds.
 _POLL_S_MIN = 0.02
 _POLL_S_MAX = 0.1
+# The node's own wait is repeated with doubling timeouts, since it misses the nodes behind a link that ends.
+_FIRST_TURN_S = 2.0
 # At most this many unfinished uploads are remembered on disk. The oldest are forgotten first.
 _LOCATIONS_MAX = 100
 
@@ -469,7 +471,10 @@ def wait_for_nodes(
     wait_s: float | None,
     seen: Counter[str],
 ) -> FileView:
-    """As for a post, a node that leaves during the wait still counts. See `reach_of` for `seen`."""
+    """Follow the nodes that a description lists, and end with the node's own wait for all others.
+
+    As for a post, a node that leaves during the wait still counts. See `reach_of` for `seen`.
+    """
     began_s = moved_s = time.monotonic()
     chunks = 0
     while True:
@@ -481,8 +486,37 @@ def wait_for_nodes(
         enough = isinstance(wait, int) and reach.ok >= wait
         deadline_s = moved_s + STALL_S if wait_s is None else began_s + wait_s
         if enough or not is_spreading(file) or now_s >= deadline_s:
-            return replace(file, reach=reach)
+            break
         sleep(min(_POLL_S_MIN + (now_s - began_s) / 50, _POLL_S_MAX))
+    if wait not in (None, 1):
+        lacks = file.nodes_unlisted or any(node.state not in ("complete", "off") for node in file.nodes)
+        left_s = None if wait_s is None else deadline_s - now_s
+        reach = _with_receipt(transfer, id, reach, wait, 0.0 if enough or lacks else left_s)
+    return replace(file, reach=replace(reach, ms=round((time.monotonic() - began_s) * 1000)))
+
+
+def _with_receipt(
+    transfer: FileTransfer, id: str, reach: Reach, wait: Literal["all"] | int | None, wait_s: float | None
+) -> Reach:
+    """Add the nodes that no description lists: above `--mesh-max`, all but the peers.
+
+    Without `wait_s`, this gives up when none has completed the file for `STALL_S`.
+    """
+    deadline_s = time.monotonic() + (STALL_S if wait_s is None else wait_s)
+    turn_s = _FIRST_TURN_S
+    while told := transfer.receipt(
+        id, wait_query(transfer, wait, min(turn_s, max(deadline_s - time.monotonic(), 0)))
+    ):
+        turn_s *= 2
+        if wait_s is None and told.ok > reach.ok:
+            deadline_s = time.monotonic() + STALL_S
+        # A wait of no time counts only this node.
+        reach = replace(reach, ok=max(reach.ok, told.ok), of=max(reach.of, told.of))
+        wanted = min(wait, told.of) if isinstance(wait, int) else told.of
+        if not 0 < told.ok < wanted or time.monotonic() + _POLL_S_MAX >= deadline_s:
+            break
+        sleep(_POLL_S_MAX)  # A node that is stopping answers at once.
+    return reach
 
 
 def _now_ms() -> int:
