@@ -39,7 +39,13 @@ class TablePoll(msgspec.Struct, frozen=True, array_like=True):
 # In one list of an answer: at most 270 kB.
 NAMED_MAX = 256
 
-_Named = Annotated[list[tuple[NodeId, Text]], Meta(max_length=NAMED_MAX)]
+
+class NamedNode(msgspec.Struct, frozen=True, array_like=True):
+    id: NodeId
+    name: Text
+
+
+_Named = Annotated[list[NamedNode], Meta(max_length=NAMED_MAX)]
 
 
 class TableAnswer(msgspec.Struct, frozen=True, array_like=True):
@@ -52,8 +58,8 @@ class TableAnswer(msgspec.Struct, frozen=True, array_like=True):
     state: Word  # `saved`, `memory` without a data directory, or `failed` if it could not save them
     access: Count  # see `Hello.access`
     relayed: Count = 0  # how often; ends a loop
-    linked: _Named = []  # the ids and names of the peers of `node`
-    lost: _Named = []  # the same for the nodes that it has seen vanish without a goodbye
+    linked: _Named = []  # the peers of `node`
+    lost: _Named = []  # the nodes that it has seen vanish without a goodbye
 
 
 # --- tokens ---------------------------------------------------------------------------------------------

@@ -134,6 +134,10 @@ class Polls:
             return []
         poll.answered = True
         asked = poll.message
-        linked, lost = (list(islice(nodes().items(), m.NAMED_MAX)) for nodes in (self.linked, self.lost))
+        linked, lost = _named(self.linked()), _named(self.lost())
         own = self._node_id, self._name, state, self._access
         return self.answered(self._table.answer_message(asked.origin, asked.number, *own, 0, linked, lost))
+
+
+def _named(names: Mapping[bytes, str]) -> list[m.NamedNode]:
+    return [m.NamedNode(node, name) for node, name in islice(names.items(), m.NAMED_MAX)]

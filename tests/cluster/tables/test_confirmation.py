@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.protocol.table_messages import TokenAnswer
+from cluster.protocol.table_messages import NamedNode, TokenAnswer
 from cluster.status import PeerView
 from cluster.tables.confirmation import is_complete, summarise, with_named
 from cluster.tables.polls import SAVED
@@ -14,10 +14,10 @@ KNOWN = [PeerView(AMBER.hex(), "amber", "", "", "up"), PeerView(BIRCH.hex(), "bi
 @pytest.mark.parametrize(
     ("told", "stopped", "is_over", "unconfirmed"),
     [
-        ({"linked": [(AMBER, "amber"), (HOME, "home")]}, [], False, ("home",)),
-        ({"linked": [(HOME, "home")]}, [HOME], True, ()),
-        ({"lost": [(HOME, "home")]}, [], True, ("home (lost by birch)",)),
-        ({"lost": [(HOME, "amber")]}, [], True, ()),
+        ({"linked": [NamedNode(AMBER, "amber"), NamedNode(HOME, "home")]}, [], False, ("home",)),
+        ({"linked": [NamedNode(HOME, "home")]}, [HOME], True, ()),
+        ({"lost": [NamedNode(HOME, "home")]}, [], True, ("home (lost by birch)",)),
+        ({"lost": [NamedNode(HOME, "amber")]}, [], True, ()),
     ],
     ids=["running", "said goodbye", "lost", "restarted"],
 )
