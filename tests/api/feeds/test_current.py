@@ -2,6 +2,7 @@
 
 import json
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,12 +10,14 @@ from api import Feeds
 from api.access.grant import ALL
 from api.feeds import current
 from api.feeds.current import CurrentFeed
-from api.feeds.encodings import NdjsonEncoding
+from api.feeds.encodings import NdjsonEncoding, RetractedEvent
+from api.feeds.resume import Replay
 from eventbus import RecordExpired
 from node.admission import PostedRecord
 from tests.api.access.sites import ADMIN, bearer, ready, site  # noqa: F401 - a fixture
 from tests.api.live import make_node, post
 from tests.contracts.stores import LIMITS, STORES, TTL_MS
+from validator.floors import NAME, floor_id
 
 AS_ADMIN = bearer(ADMIN)
 
@@ -266,3 +269,15 @@ async def test_a_clock_that_is_set_back_revives_a_value(monkeypatch):
     assert screen.read() == ["value a text"]
     screen.reader.close()
     assert (feeds.current.feeds, feeds.current.names.total, feeds.watches.size) == ({}, 0, 0)
+
+
+async def test_a_replay_from_a_checkpoint_has_the_floor_and_not_the_text_below_it():
+    node = make_node()
+    node.admission.store_tombstone = lambda *_: False  # As with ed25519, the node can only hide the text.
+    post(node, "withdrawn", "a/b")
+    node.admission.retract(floor_id(NAME, "a/b"), None, node.wall_ms(), name="a/b")
+    feeds = Feeds(node)
+    survey = SimpleNamespace(span=SimpleNamespace(cutoff_ms=node.wall_ms() + 60_000))
+    replay = Replay(node, feeds._chunks, ALL, ALL, feeds.position("all"), survey, None)
+    events = [event for step in replay.old_records(b"", b"\xff") for event in step.events]
+    assert [(type(event), event.name) for event in events] == [(RetractedEvent, "a/b")]

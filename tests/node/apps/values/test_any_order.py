@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from tests.api.feeds.follower import Follower
 from tests.node.admissions import T0
 from tests.node.apps.values.sites import Site
 from tests.seeds import seeds
@@ -17,6 +18,7 @@ def new_site(wall_ms, can_erase):
     site = Site(wall_ms=wall_ms)
     site.can_erase = can_erase
     site.restart()
+    site.follower = Follower(site)
     return site
 
 
@@ -38,6 +40,8 @@ def is_below(record, tombstones):
 def check(site, floors, superseded):
     """`superseded` collects the values that this site has held together with a later one."""
     held = site.records()
+    values = {name: value.digest.hex() for name in NAMES if (value := site.values.newest(name))}
+    assert site.follower.read() == values, "the feed of current values has missed a change"
     for name in NAMES:
         history, current = site.history(name), site.values.newest(name)
         assert not any(is_below(value, held) for value in history), "a value below a floor is served"
