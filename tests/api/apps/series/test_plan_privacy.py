@@ -24,7 +24,7 @@ async def test_the_texts_of_all_plans_are_gone_when_the_retraction_is_answered(s
             await say(it, "PUT", "/v1/series/home/code?in=30s", text)
         if sent:
             fire(it.node, "home/code")
-        answer = await say(it, "DELETE", "/v1/series/home/code?wait=all")
+        answer = await say(it, "DELETE", "/v1/series/home/code?wait=1")
         assert (answer["retracted"], answer["cancelled"]) == (sent, not sent)
         assert [record for record in it.node.page(b"", 100) if "SECRET" in record.raw] == []
 
