@@ -23,7 +23,7 @@ from typing import Final
 
 from dayfly.bridges.encoder.intake import Intake
 from dayfly.bridges.encoder.messages import DeadLetter
-from dayfly.client import Client, DayflyError
+from dayfly.client import Client, DayflyError, NodeRefused
 from dayfly.client.http.policy import Patience
 from dayfly.client.progress import RECONNECT_S
 from dayfly.client.transfer import file_path
@@ -129,8 +129,12 @@ class DiskBudget:
         def attempt() -> None:
             if any(each.file_id == file_id and not each.returned.is_set() for each in self._shares.copy()):
                 return
-            with self._client.ask("DELETE", f"{file_path(file_id)}?exact=1", repeatable=True) as response:
-                response.read()
+            try:
+                with self._client.ask("DELETE", f"{file_path(file_id)}?exact=1", repeatable=True) as response:
+                    response.read()
+            except NodeRefused as refused:
+                if refused.code != "is-a-name":  # The file is gone already, and a later version has its name.
+                    raise
 
         try:
             keep_trying(attempt, Patience.ENDLESS, pauses_s=RECONNECT_S)

@@ -12,7 +12,7 @@ from tests.dayfly.commands import dayfly, on_terminal
 from tests.partitions import cuttable_cluster
 from tests.processes import cluster, wait_until
 from tests.releases.wheels import unpack
-from validator.floors import floor_in
+from validator.floors import NAME, floor_id, floor_in
 
 ED25519 = ("--validator", "ed25519", "--validator-key-file")
 signed_or_not = pytest.mark.parametrize("is_signed", [False, True], ids=["md5", "ed25519"])
@@ -159,3 +159,23 @@ def test_a_node_of_the_last_release_loses_all_that_it_holds(keys, is_signed, tmp
             assert dayfly("retract", argument, *sign, "--wait", "all", DAYFLY_NODE=node.url).code == 0
         assert client.retract_series("w/python", wait="all").retracted == 1
         assert texts(client) == []
+
+
+def test_an_unsigned_retraction_is_told_how_to_sign(keys):
+    with run_node(validator="ed25519", validator_key_file=keys[1]) as node:
+        value = Client(node.url, signing_key_file=keys[0]).set("w/k", "text")
+        for call, argument in ((Client.retract_series, "w/k"), (Client.retract, value.id)):
+            with pytest.raises(NodeRefused, match="dayfly retract --sign KEYFILE"):
+                call(Client(node.url), argument)
+        assert Client(node.url).newest("w/k").id == value.id
+
+
+def test_a_file_that_a_floor_only_hides_counts_as_retracted_and_can_be_sent_again(keys):
+    with run_node(validator="ed25519", validator_key_file=keys[1]) as node:
+        client = Client(node.url, signing_key_file=keys[0])
+        send(client, "w/file", b"same")
+        client.retract(floor_id(NAME, "w/file"))
+        with pytest.raises(NodeRefused, match="retracted"):  # Bridges ask this before they send late.
+            client.show("/v1/records/w/file")
+        send(client, "w/file", b"same")
+        assert client.newest("w/file") is not None

@@ -38,6 +38,7 @@ def connections(mock):
 @pytest.mark.also_https
 def test_only_requests_that_may_be_repeated_share_a_connection():
     with mock_node(200, WELL) as mock:
+        mock.answer = lambda body: b'{"name":"a","retracted":0,"cancelled":false}'
         with Client(mock.url) as client:
             client.show("/v1/node")
             client.retract_series("a")
