@@ -76,3 +76,11 @@ async def test_a_list_of_current_values_has_no_deletes_or_clears():
         assert await it.status(ADMIN, "PUT /n/cleared/clear") == 200
         assert len(await it.ids(ADMIN)) == 4
         assert await it.ids(ADMIN, "?newest=1") == [cleared]
+
+
+async def test_the_route_for_files_names_the_current_version_too():
+    async with site() as it:
+        first, second = [await set_value(it, "a.txt", text) for text in "ab"]
+        assert await it.status(ADMIN, "DELETE /v1/files/a.txt?exact=1") == 409
+        receipt = json.loads((await it.ask(ADMIN, f"DELETE /v1/files/{second}")).body)
+        assert receipt["current"] == {"name": "a.txt", "id": first}
