@@ -100,6 +100,23 @@ class StoreReader:
             seq, wall_ms, count_max, backwards=backwards, prefixes=prefixes, kinds=kinds, floor_ms=floor_ms
         )
 
+    def texts_of(
+        self, names: Collection[str], seq: int, wall_ms: int, count_max: int
+    ) -> list[tuple[int, Record]]:
+        """Return a slice like `candidates` with `names`, but do not go through all tombstones."""
+        if not (names and isinstance(self._store, MemoryStore)):
+            return self.candidates(seq, wall_ms, count_max)
+        return self._store.candidates_by_name(
+            names,
+            seq,
+            wall_ms,
+            count_max,
+            backwards=False,
+            floor_ms=0,
+            bytes_max=READ_BYTES,
+            with_nameless=False,
+        )
+
     def by_seqs(
         self, seqs: Sequence[int], wall_ms: int, bytes_max: int | None = READ_BYTES
     ) -> list[Record | None]:
