@@ -2,6 +2,7 @@
 
 import struct
 from collections.abc import Iterator
+from operator import attrgetter
 from typing import Final
 
 from node.apps.packed_set import PackedSet
@@ -33,16 +34,18 @@ class History:
     Attributes:
         last: the record with the highest rank. After that one was removed, it is None until `keep`.
         last_ordinary: the highest one that is no notice, or None if that is not known.
+        tied: of the latest values that shared a time stamp, the one that expires last, or None.
         units: those that the entries have had. The first is None, for a text that is no number. Once there
             are `UNITS_MAX`, a number with a further unit counts as such a text.
     """
 
-    __slots__ = ("_entries", "last", "last_ordinary", "units")
+    __slots__ = ("_entries", "last", "last_ordinary", "tied", "units")
 
     def __init__(self) -> None:
         self._entries = PackedSet(_ENTRY.size)
         self.last: Record | None = None
         self.last_ordinary: Record | None = None
+        self.tied: Record | None = None
         self.units: tuple[str | None, ...] = (None,)
 
     def __len__(self) -> int:
@@ -68,6 +71,8 @@ class History:
         self._entries.add(entry)
         if not flags & NOTICE:
             known = self.last_ordinary
+            if known is not None and known.time_stamp == record.time_stamp:
+                self.tied = max(known, record, self.tied or known, key=attrgetter("time_stamp", "key"))
             if record is self.last or (known is not None and rank_of(known) < (time_ms, digest)):
                 self.last_ordinary = record
 
@@ -76,6 +81,8 @@ class History:
             self.last = None
         if self.last_ordinary is not None and self.last_ordinary.digest.startswith(rank[1]):
             self.last_ordinary = None
+        if self.tied is not None and self.tied.digest.startswith(rank[1]):
+            self.tied = None
         self._entries.discard(_RANK.pack(*rank))
 
     def keep(self, record: Record) -> None:
@@ -97,8 +104,8 @@ class History:
 def outlasting(one: Record, other: Record | None) -> Record | None:
     """Return the older of two records of a name if it expires later. Without a floor, it would return.
 
-    It is enough to compare each new record with the newest value. Equal time stamps get no floor, because it
-    would end both.
+    Equal time stamps get no floor, because it would end both. So it is enough to compare each new record with
+    the newest value and with `History.tied`.
     """
     if other is None or one.cut_ms == other.cut_ms or is_notice(one) or is_notice(other):
         return None

@@ -37,8 +37,10 @@ class RestoredValues:
             if not record.label or (members := members_for(record, self.values, self.deletes)) is None:
                 continue
             name = name_of(record)
-            if name in self.values and (older := outlasting(record, self.values[name].last_ordinary)):
-                self.outlasting[name] = max(older, self.outlasting.get(name, older), key=rank_of)
+            history = self.values.get(name)
+            for other in (history.last_ordinary, history.tied) if history else ():
+                if older := outlasting(record, other):
+                    self.outlasting[name] = max(older, self.outlasting.get(name, older), key=rank_of)
             if name not in members:
                 members[name] = History()
             members[name].add(seq, record)
