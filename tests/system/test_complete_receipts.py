@@ -80,7 +80,7 @@ def test_files_and_folders_wait_for_the_far_nodes_that_keep_files(tmp_path):
         assert (code, [ok < of for ok, of in reaches]) == (4, [True] * len(reaches))
 
 
-def test_two_nodes_behind_one_address_both_count(key):
+def test_two_nodes_behind_one_address_both_count(run, key):
     """They dial from 127.0.0.1 and name the same port, as two machines behind one NAT router do."""
     with cluster("--mesh-max", "5", "--key-file", key) as c:
         first, *_ = (c.add() for _ in range(10))
@@ -93,6 +93,15 @@ def test_two_nodes_behind_one_address_both_count(key):
             # A wait can fall short while surplus links are closed.
             wait_until(lambda node=node: post(node, "1s")[0] == 201, "a receipt is complete")
         assert {post(node, "1s")[2] for node in c.nodes} == {12}
+
+        assert run("token", "add", "guest", "--read", "*", "--node", first.url).code == 0
+        homes, servers = c.nodes[-2:], c.nodes[:-2]
+        # A server lists only one of the homes, unless it is linked with the other.
+        asker = max(servers, key=lambda server: len(without_link(server, homes)))
+        for home in homes:
+            home.signal(signal.SIGSTOP)
+        told = run("token", "revoke", "guest", "--node", asker.url).err
+        assert "not confirmed by home-2, home-3;" in told
 
 
 def test_a_revocation_names_a_node_that_only_a_peer_has_lost(run, key, tmp_path):
