@@ -43,8 +43,9 @@ def test_floors_go_first_and_each_tombstone_is_requested_of_one_peer():
     vps.post(sites.texts(200, 2_700))
     sites.world.run(1)
     floor = vps.retract(floor_id(NAME, "news/1")).record
-    for number in range(TOMBSTONES_MAX + 100):
+    for number in range(9 * TOMBSTONES_MAX):
         vps.retract(f"gone/{number}")
+        sites.world.run(0.001)
     sites.world.run(1)
     before = sites.duplicates
     relink(sites, shop)
