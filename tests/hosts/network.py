@@ -87,6 +87,10 @@ class Network:
         """Separate `hosts` from all others."""
         self._ip(*(f"link set p{host.number} master br1" for host in hosts))
 
+    def rejoin(self, hosts: Iterable[Host]) -> None:
+        """Undo `split`, and keep the other faults."""
+        self._ip(*(f"link set p{host.number} master br0" for host in hosts))
+
     def lose(self, percent: int) -> None:
         """Drop this percentage of all packets. For each copy of a multicast packet this is decided
         separately."""
@@ -104,7 +108,7 @@ class Network:
 
     def heal(self) -> None:
         """Remove all faults."""
-        self._ip(*(f"link set p{host.number} master br0" for host in self.hosts))
+        self.rejoin(self.hosts)
         self._rules = []
         self._filter()
         for number in self._slow:
