@@ -20,6 +20,7 @@ def linked(*offsets_ms: int, ttl_ms: int) -> tuple[World, list[Host]]:
 def test_a_node_that_was_cut_off_is_told_of_tombstones_that_end_soon() -> None:
     """Its text has less than two minutes left, which a session behind a backlog leaves out."""
     world, (one, other) = linked(0, 0, ttl_ms=TTL_MS)
+    one.latest_tombstones = lambda count_max: []  # The session must find those that no offer has.
     one.submit("id", "a secret")
     world.run(1)
     world.cut |= {(one.address, other.address), (other.address, one.address)}
