@@ -103,3 +103,22 @@ def test_the_records_of_a_removed_prefix_are_dropped_in_the_same_way(tmp_path):
     assert "1 of .later, 1 of ops." in said
     with cluster(*office.flags("desk"), *step) as made:
         assert [record["raw"] for record in made.add().wait_ready().listing()] == ["true"]
+
+
+def test_the_status_names_the_checks_and_messages_of_a_removed_prefix(tmp_path):
+    flags = [*Office(tmp_path).flags("desk"), "--unsigned", "jobs/"]
+    with cluster(*flags, "--unsigned", "ops/") as made:
+        node = made.add().wait_ready()
+        for name in ("ops/backup", "jobs/backup"):
+            Client(node.url).expect(name, "1h")
+        assert node.ask("PUT", "/v1/series/ops/later?in=1h", "later").status == 201
+    with cluster(*flags) as made:
+        node = made.add().wait_ready()
+        status = node.get("/v1/status")
+        assert (status["ok"], status["summary"]) == (False, "1 check cannot ring")
+        assert "nothing is sent for ops/backup and ops/later," in status["warnings"][0]["found"]
+        assert status["warnings"][0] in node.get("/v1/warnings")["notify"]
+        for name in ("ops/backup", "ops/later"):
+            assert dayfly("retract", name, "--node", node.url).code == 0
+        status = node.get("/v1/status")
+        assert (status["ok"], "ops/" in str(status)) == (True, False)

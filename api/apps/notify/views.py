@@ -1,6 +1,7 @@
 """The state of the destinations, and every warning that an alert might reach nobody."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 
 from msgspec.structs import replace
 
@@ -82,8 +83,7 @@ def warnings(
     node: Node, views: Sequence[RuleView], checks: Iterable[KnownCheck] | None = None
 ) -> list[WarningView]:
     """Return why an alert might reach nobody. `checks` are all checks, if the caller has read them."""
-    if checks is None:
-        checks = node.checks.under("", "", node.wall_ms())
+    checks = [*(node.checks.under("", "", node.wall_ms()) if checks is None else checks)]
     members = node.cluster.registry.machines
     values = filter(None, (members.own, *(machine.value for machine in members.others())))
     watched = {value.name for value in values if value.down_after_ms}
@@ -91,7 +91,19 @@ def warnings(
     found = [warning for view in views for warning in _of_rule(view, others)]
     # A demo shows the notices about its nodes on its own screen.
     to_forward = set[str]() if node.config.is_demo else watched
-    return [*found, *_unforwarded(node, to_forward, checks), *_unwatched(node, views, watched)]
+    found += [*_unforwarded(node, to_forward, checks), *_unwatched(node, views, watched)]
+    planned = (plan.name for plan in node.plans.scheduler.index.under("") if plan.raw)
+    if names := unsignable(node, chain((check.name for check in checks), planned)):
+        why = f"nothing is sent for {join_names(names, _NAMED_MAX)}, whose prefix is not in --unsigned"
+        found.insert(0, WarningView(why, "add it on every node, or end each with: dayfly retract NAME"))
+    return found
+
+
+def unsignable(node: Node, names: Iterable[str]) -> list[str]:
+    """Return the names for which nodes cannot sign. Checks and plans outlast the removal of their prefix."""
+    if node.config.validator != "ed25519":
+        return []
+    return sorted(name for name in set(names) if not node.plans.can_sign(name))
 
 
 def _of_rule(view: RuleView, others: Mapping[str, bool] = {}) -> Iterator[WarningView]:

@@ -33,12 +33,19 @@ def summarize(
     machines: Sequence[MachineStatus],
     destinations: Sequence[DestinationStatus],
     starting: Sequence[str] = (),
+    silent: int = 0,
 ) -> tuple[bool, str]:
-    """Return whether all is fine, and the line. `starting` names the destinations without a sender so far."""
+    """Return whether all is fine, and the line.
+
+    `starting` names the destinations without a sender so far. `silent` counts the checks whose alarms no node
+    can sign.
+    """
     if not node.is_ready:  # its rows may be outdated, and it has not reached the other machines yet
         return False, f"{node.name} is catching up"
     states = Counter(check.state for check in checks)
     wrong = [f"{states[state]} {state}" for state in ("failed", "late") if states[state]]
+    if silent:
+        wrong.append(f"{_counted(silent, 'check')} cannot ring")
     if down := [machine.name for machine in machines if machine.state == "down"]:
         wrong.append(f"{_named(down, 'machine')} down")
     if failing := [each.name for each in destinations if each.state == "failing"]:
