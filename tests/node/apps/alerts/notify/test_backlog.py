@@ -27,7 +27,7 @@ def record(id, seconds=0, **attributes):
     return BY_DIGEST.setdefault(made.digest, made)
 
 
-def backlog_of(*records, retracted=(), url="ntfy+https://ntfy.example/topic", **filters):
+def backlog_of(*records, retracted=(), floors=(), url="ntfy+https://ntfy.example/topic", **filters):
     """Each record arrives on time."""
     store = SimpleNamespace(
         get=lambda id, wall_ms: None,
@@ -35,7 +35,9 @@ def backlog_of(*records, retracted=(), url="ntfy+https://ntfy.example/topic", **
         has=lambda digest: all(each.digest != digest for each in retracted),
     )
     checks = SimpleNamespace(definition=lambda name: None)
-    backlog = Backlog(Rule("phone", url, 0, **filters), store, checks, TTL_MS)
+    backlog = Backlog(
+        Rule("phone", url, 0, **filters), store, checks, TTL_MS, lambda name: dict(floors).get(name, 0)
+    )
     for each in records:
         backlog.apply_record(each, Now(0.0, each.time_stamp))
     return backlog
@@ -95,6 +97,14 @@ def test_a_receipt_may_arrive_before_its_record():
     mark_sent(backlog, record("alerts/1"))
     backlog.apply_record(record("alerts/1"), at(0))
     assert len(backlog) == 0
+
+
+def test_a_waiting_value_that_a_floor_only_hides_is_not_sent():
+    hidden, later = record("alerts/1", series="door"), record("alerts/2", 1, series="door")
+    other = record("alerts/3", 0.5, series="gate")
+    floors = {"alerts/door": at(0.5).wall_ms}
+    assert next_records(backlog_of(hidden, later, floors=floors, url=WEBHOOK)) == [later]
+    assert next_records(backlog_of(other, floors=floors, url=WEBHOOK)) == [other]
 
 
 def test_only_what_expires_counts_as_expired():
