@@ -108,9 +108,11 @@ def test_a_scheduled_message_is_cancelled_only_in_its_panel(node, tab):
     shows(tab, "home/bins", "tins")
     ask(tab, "home/bins", "Only this one", "All 3 values")
     put(node, "home/bins?in=1d", "plastic")
-    choose(tab, "All 3 values", "Nothing was retracted")
+    tab.refusals = True
+    choose(tab, "All 3 values", "has a check or a scheduled message; nothing was retracted")
     ask(tab, "home/bins", "Only this one")
     choose(tab, "Only this one", "home/bins is now “glass”")
+    tab.refusals = False
     assert entry(node, "home/bins")["plan"]["raw"] == "plastic"
 
     tab.page.get_by_role("button", name="Cancel home/bins").click()

@@ -1,5 +1,5 @@
 // Retracts a record or its whole name, after one question, and says what is current afterwards.
-// To delete a name also ends its check and cancels its scheduled message, so such a name is not offered.
+// It ends no check and cancels no scheduled message: the node refuses such a name, so it is not offered.
 
 import { $ } from "./dom.js";
 import { manifestIn } from "./file.js";
@@ -21,10 +21,8 @@ export async function retract(record) {
   const choice = await question(record);
   if (!choice) return;
   show("", "Retracting …");
-  // The question may have been open for long. A node that is catching up may not know of a check.
+  // The question may have been open for long. A node that is catching up may not know all values.
   const entry = await entryOf(record, { partial: choice === "one" && !hasName(record) });
-  if (choice === "all" && (!entry || keptWords(entry)))
-    return show("bad", `Nothing was retracted. ${entry ? keptWords(entry) : UNKNOWN} Try again.`);
   // Only the retraction of a name also ends the earlier values on a node that is cut off.
   const byName = choice === "all" || (isWholeName(record, entry) && offers("retract", name));
   const [route, target] = byName ? ["series", name] : ["records", record.id];
@@ -32,7 +30,8 @@ export async function retract(record) {
   if (target === "." || target === "..")
     return show("bad", `A browser cannot send this id. Run: dayfly retract ${target}`);
   try {
-    const path = `/v1/${route}/${encodeURIComponent(target)}?wait=all&timeout=${TIMEOUT}`;
+    const query = `${byName ? "only_values=1&" : ""}wait=all&timeout=${TIMEOUT}`;
+    const path = `/v1/${route}/${encodeURIComponent(target)}?${query}`;
     const sent = await send(path, { method: "DELETE" }, (why) => show("bad", why));
     if (!sent) return;
     const { answer, receipt } = sent;

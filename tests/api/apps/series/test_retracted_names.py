@@ -79,3 +79,25 @@ async def test_a_token_stores_floors_only_for_names_under_its_prefixes(kind, pre
         token = it.token("desk", retract=(prefix,))
         answer = await it.ask(token, f"DELETE /v1/records/{quote(floor_id(kind, name))}")
         assert answer.status == status, json.loads(answer.body)
+
+
+@pytest.mark.parametrize("query", ["in=1h", "in=1h&back=works"], ids=["plan", "check"])
+async def test_only_values_refuses_a_name_that_waits(query):
+    async with live() as it:
+        await say(it, "PUT", "/v1/series/w/k", "value")
+        await say(it, "PUT", f"/v1/series/w/k?{query}", "later")
+        before = await say(it, "GET", "/v1/series")
+        refused = await ask(it, "DELETE", "/v1/series/w/k?only_values=1")
+        assert (refused.status, json.loads(refused.body).get("code")) == (409, "is-waiting")
+        assert await say(it, "GET", "/v1/series") == before
+        assert it.node.tombstone(floor_id(NAME, "w/k")) is None
+
+
+async def test_only_values_spares_a_scheduled_message_that_has_not_arrived():
+    async with live() as here, live() as there:
+        await say(here, "PUT", "/v1/series/w/k", "value")
+        await say(there, "PUT", "/v1/series/w/k?in=1h", "later")
+        assert (await say(here, "DELETE", "/v1/series/w/k?only_values=1"))["retracted"] == 1
+        assert here.node.tombstone(floor_id(NAME, "w/k")) is not None
+        there.node.admission.admit(list(map(wire, here.node.page(b"", 100))), PEER, there.node.wall_ms())
+        assert there.node.plans.get("w/k").raw == "later"
