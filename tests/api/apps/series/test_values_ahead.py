@@ -125,3 +125,14 @@ async def test_a_value_that_is_ahead_gets_its_floor_when_its_time_has_come():
         assert node.tombstone(id) is None
         node.admission.outdate(old.time_stamp)
         assert node.tombstone(id).time_stamp == old.time_stamp
+
+
+async def test_a_value_that_a_full_store_refuses_counts_as_a_report_of_now():
+    async with site(records_max="100") as it:
+        node = it.node
+        set_ahead(it, HOUR_MS)
+        node.plans.report(NAME, StoredCheck(every(3_600, values=True), "late", "back", {}), "broken")
+        node.submit_many([PostedRecord("x")] * 100)
+        assert json.loads(await put(it))["code"] == "store-full"
+        assert node.checks.last_plan(NAME, node.wall_ms()).planned < node.wall_ms() + 5_000
+        assert node.checks.status(NAME, node.wall_ms()).state == "up"
