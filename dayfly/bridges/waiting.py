@@ -5,13 +5,18 @@ its retraction is behind it. So after a delay, a node is asked about every recor
 delay's end. While batches follow each other quickly, nothing is asked.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, TypeVar
 
-from dayfly.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord
+import trio
+
+from dayfly.bridges.aside import Unsendable
+from dayfly.client import Client, NodeRefused, NodeUnreachable, ReceivedRecord, Retraction
 from dayfly.client.exchange import Repeat, Request
 from dayfly.client.http.encoding import record_path, with_query
+from node.delivery.failure import Failure
 from node.schema.records import RecordPage
 
 # A longer time between two tries is a delay, as on a slow link or after a suspend.
@@ -80,3 +85,33 @@ class WaitingRecords:
         request = Request("GET", path, None, headers, Repeat.ANY_TIME)
         with self._client.transport.ask(self._client.addresses, request, _ANSWER_S) as response:
             return response.decode(kind)
+
+
+class OutageFilter:
+    """Wraps a sink's `send`, and skips the records that were retracted while its receiver was unreachable.
+
+    It asks only about records that have waited for an outage, because each question transfers the text again.
+    """
+
+    def __init__(
+        self,
+        send: Callable[[ReceivedRecord], Awaitable[Failure | None]],
+        client: Client,
+        wall_ms: Callable[[], int],
+    ) -> None:
+        self._send = send
+        self._wall_ms = wall_ms
+        self._waiting = WaitingRecords(client, "", wall_ms)
+        self._is_down = False
+        self._outage_end_ms = 0
+
+    async def send(self, record: ReceivedRecord) -> Failure | None:
+        if self._is_down:
+            self._outage_end_ms = max(self._outage_end_ms, self._wall_ms(), record.time_stamp)
+        if record.time_stamp <= self._outage_end_ms and not isinstance(record, Retraction):
+            ask = partial(self._waiting.gone, [record], [record], is_retry=True)
+            for _, reason in await trio.to_thread.run_sync(ask, abandon_on_cancel=True):
+                return Unsendable(reason)
+        failure = await self._send(record)
+        self._is_down = failure is not None and failure.unreachable
+        return failure

@@ -317,6 +317,20 @@ def test_a_webhook_gets_what_it_has_refused(node, statuses, arrived):
     assert [body.decode() for _, body in requests] == arrived.split()
 
 
+def test_a_webhook_that_is_down_is_not_sent_what_was_retracted_meanwhile(node):
+    client = Client(node.url)
+    for text in ("stuck", "behind", "kept"):
+        client.post(text, id=f"vault/{text}")
+    with hook(*[503] * 1000) as (url, requests):
+        options = ("--node", node.url, "--prefix", "vault/", "--since", "all", "--plain", "--post", url)
+        with running(*COMMAND, "watch", *options):
+            wait_until(lambda: bool(requests), "the first record is tried")
+            client.retract("vault/behind")
+            client.retract("vault/stuck")
+            wait_until(lambda: requests[-1][1] == b"kept", "the last record is tried")
+    assert {body for _, body in requests} == {b"stuck", b"kept"}
+
+
 def test_a_later_try_has_the_body_of_the_first(node):
     node.post("open", "gate/1")
     with hook(403) as (url, requests):
