@@ -5,7 +5,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from dayfly import Client
+from cluster.tokens.entry import key_of
+from dayfly import Client, run_node
 from tests.api.nodes import lone_node
 from tests.foreign import javascript, node_js
 from tests.partitions import cuttable_cluster
@@ -110,3 +111,48 @@ def test_a_loop_resumes_from_its_position_and_misses_no_retraction():
         first.kill()
         got, _ = follow(position, "three")
         assert [each for each in got if each != "two"] == [*retractions, "three"]
+
+
+LATE_LOOP = """import(process.argv[1]).then(async ({ follow, post }) => {
+  const node = process.argv[2], got = [];
+  const onRetracted = (id, { name, time_stamp }) => got.push([name, time_stamp > 0]);
+  const loop = follow([node], { onRetracted });
+  await fetch(`${node}/v1/series/k/a`, { method: "DELETE" });
+  await post([node], "last");
+  for await (const _ of loop) break;
+  console.log(JSON.stringify(got));
+})"""
+
+
+def test_a_retraction_between_the_call_and_the_loop_has_its_name():
+    with lone_node() as node:
+        assert javascript(LATE_LOOP, MODULE, node.url) == [["k/a", True]]
+
+
+FIRST_EVENT = """import(process.argv[1]).then(async ({ followValues }) => {
+  const onError = (node, error) => { throw error; };
+  const loop = followValues([process.argv[2]], { ...JSON.parse(process.argv[3]), onError });
+  console.log(JSON.stringify(await loop.next().then(({ value }) => value.event, String)));
+  await loop.return();
+})"""
+
+
+def test_a_token_needs_only_the_names_of_current_values(tmp_path):
+    file = tmp_path / "tokens"
+    file.touch(0o600)
+    file.write_text(f"v1 lamp sha256:{key_of('lamp').hex()} read=home/lamp*\n")
+    with run_node(private=True, tokens_file=file) as node:
+
+        def first(**options):
+            return javascript(FIRST_EVENT, MODULE, node.url, json.dumps({"token": "lamp", **options}))
+
+        assert first(names="home/lamp") == first(names="home/lamp", prefix="home/") == "caught-up"
+        assert "to follow 'home/door'" in first(names="home/door", prefix="home/lamp")
+
+
+def test_a_feed_without_room_for_its_names_says_so():
+    with cluster() as c:
+        c.constants["api.feeds.current.NAMES_MAX"] = 4
+        (node,) = c.start(1)
+        node.post_batch(["x"] * 10, "k/")
+        assert "follow fewer names" in javascript(FIRST_EVENT, MODULE, node.url, "{}")
