@@ -112,6 +112,11 @@ class Forwarder:
                 jobs.append((sender, job))
         return jobs, self._probe(cluster.contacts, now)
 
+    def skip_sent_copies(self, pairs: Sequence[tuple[Record, Record]], now: Now) -> None:
+        """Keep each destination from hearing a record again whose copy gets another time stamp."""
+        for sender in self.senders.values():
+            sender.skip([copy for record, copy in pairs if sender.backlog.was_sent(record)], now)
+
     def wait_s(self, now: Now) -> float:
         """Return the time until the next `tick`, unless something changes first."""
         if any(sender.is_behind for sender in self.senders.values()):
