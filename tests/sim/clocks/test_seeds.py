@@ -11,6 +11,8 @@ SEEDS = seeds(12, quick=3)
 SEEDS += [pytest.param(seed, id=f"pinned {seed}") for seed in (77, 200, 237, 312)]
 # A lone node posts a recovery with a clock that is five minutes ahead, which must not end a later alarm.
 SEEDS += [pytest.param(1500000106, id="pinned 1500000106")]
+# After a further jump, one node counts tickets that the other has skipped, so each could wait for the other.
+SEEDS += [pytest.param(1500000377, id="pinned 1500000377")]
 
 
 @pytest.mark.heavy
