@@ -6,14 +6,17 @@ import pytest
 import trio
 
 from dayfly import Client, Retraction
+from dayfly.bridges.aside import Aside
 from dayfly.bridges.sink import SinkRunner
 from dayfly.client import ReceivedRecord
 from dayfly.client.progress import Delivery
+from node.delivery.failure import Failure
 from node.delivery.sink import Sink
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.receivers import receiver  # noqa: F401 - a fixture
 from tests.dayfly.cli.watchers import watching
 from tests.processes import cluster, wait_until
+from validator.floors import floor_id, subject_of
 
 
 @pytest.fixture
@@ -97,6 +100,16 @@ def test_a_webhook_and_a_pipe_get_the_event(node, tmp_path, receiver):  # noqa: 
         assert event | {"cursor": ""} == json.loads(printing.out.read_text()) | {"cursor": ""}
     assert (event["event"], event["name"]) == ("retracted", "hook/a")
     assert event.keys() == {"event", "id", "name", "time_stamp", "cursor"}
+
+
+@pytest.mark.parametrize("name", ["a", "a" * 230], ids=["short", "long"])
+async def test_the_retraction_of_a_name_ends_its_value_that_is_set_aside(name):
+    value = Delivery(ReceivedRecord(name, "text", "", 1, 2, "00", 4), "", "")
+    retraction = Delivery(Retraction(floor_id("*", name), time_stamp=1, name=subject_of(name)), "", "")
+    aside, done = Aside(Client("127.0.0.1:1"), lambda: 1, print), []
+    aside.settle(value, Failure("exit code 1"), done.append)
+    aside.settle(retraction, None, done.append)
+    assert done == [value, retraction]
 
 
 async def test_a_retraction_overtakes_no_parallel_delivery(autojump_clock):
