@@ -6,6 +6,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
+from dayfly.client.base_client import preferring
 from dayfly.client.client import Client
 from dayfly.client.request import RESPONSE_TIMEOUT_S
 from dayfly.client.transfer import BLOCK_BYTES, STALL_S, FileTransfer
@@ -67,7 +68,14 @@ def read_folder(client: Client, prefix: str) -> FolderView:
 def retract_indexes(client: Client, prefix: str, query: Mapping[str, object]) -> RetractedIndexes:
     """Remove all that the indexes say about the folder. `query` may have `wait` and `timeout`."""
     given = urlencode({name: text for name, text in query.items() if text is not None})
-    with client.ask("DELETE", f"{_path(prefix)}?{given}") as response:
+    # A node removes only the indexes that it holds, so the node that is best for reads goes first.
+    best = preferring(client, client.transport.health.order(client.addresses)[0], stays=False)
+    with best.ask("DELETE", f"{_path(prefix)}?{given}") as response:
+        if response.trouble == "behind":
+            client.transport.warn(
+                f"{response.address.node} is behind, so what it has not got of {prefix} stays;"
+                " repeat this when `dayfly peers` shows it in sync"
+            )
         return response.decode(RetractedIndexes)
 
 

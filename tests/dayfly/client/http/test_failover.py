@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from dayfly.client import Client, NodeRefused, NodeUnreachable
+from dayfly.client.files.folders import retract_indexes
 from dayfly.client.http.health import PROBE_S, QUIET_S
 from dayfly.client.transfer import FileTransfer
 from tests.api.nodes import lone_node
@@ -248,6 +249,19 @@ def test_a_node_that_is_behind_loses_only_reads_and_only_to_a_better_one(
         transfer = FileTransfer(client.addresses, 60, None, client.transport)
         assert transfer.retry(lambda: transfer.address.node) == urls[writer]
         assert transfer.retry(lambda: transfer.address.node, is_read=True) == urls[reader]
+
+
+@pytest.mark.parametrize(("second_word", "asked", "warnings"), [("ok", 1, 0), ("behind", 0, 1)])
+def test_a_folders_indexes_are_retracted_where_it_was_listed(second_word, asked, warnings):
+    with (
+        mock_node(200, {"dayfly-health": "behind"}) as first,
+        mock_node(200, {"dayfly-health": second_word}) as second,
+    ):
+        first.answer, second.answer = lambda _: b'{"indexes":0}', lambda _: b'{"indexes":1}'
+        client, warned = Client(first.url, second.url), []
+        client.transport.warn = warned.append
+        serving(client)
+        assert (retract_indexes(client, "site/", {}).indexes, len(warned)) == (asked, warnings)
 
 
 def test_each_change_of_a_node_is_logged_once_without_secrets(caplog):
