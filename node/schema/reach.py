@@ -23,7 +23,7 @@ class Reach(msgspec.Struct, frozen=True, omit_defaults=True):
         peers: the other nodes that hold the record, the fastest first. Empty for a batch or a large cluster.
         isolated: this node should have peers and has none. `of` is then at least 2.
         lost: the names of nodes that left without a goodbye. They may still run, and no longer count in `of`.
-            Empty for a batch.
+            In a batch, only the first receipt with a reach has them.
     """
 
     ok: int

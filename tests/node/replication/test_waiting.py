@@ -63,6 +63,14 @@ async def test_peers_are_asked_about_many_records_in_several_messages(node: Node
     assert node.waiters.by_question == {}
 
 
+async def test_a_batch_names_the_lost_nodes_once(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(type(node.cluster), "lost", ["birch"])
+    digests = store(node, 3)
+    with node.waiters.begin(len(digests), None, 60) as waiter:
+        waiter.ask(digests)
+        assert [reach.lost for reach in waiter.reaches().values()] == [["birch"], [], []]
+
+
 async def test_a_record_that_is_not_held_any_more_is_not_waited_for(
     node: Node, autojump_clock: trio.testing.MockClock
 ) -> None:
