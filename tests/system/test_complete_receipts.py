@@ -122,3 +122,20 @@ def test_a_revocation_names_a_node_that_only_a_peer_has_lost(run, key, tmp_path)
         assert (done.code, "phone (lost by birch)" in done.err) == (4, True)
         assert run("forget", "phone", "--node", birch.url).code == 0
         wait_until(lambda: revoke().code == 0, "the revocation is confirmed")
+
+
+def test_above_the_mesh_a_lost_node_without_a_disk_can_be_forgotten(run, key):
+    with cluster("--mesh-max", "4", "--key-file", key) as c:
+        first, second, *_ = (c.add() for _ in range(6))
+        phone = c.add("--name", "phone")
+        wait_partial(c.nodes)
+        assert run("token", "add", "guest", "--read", "*", "--node", first.url).code == 0
+        phone.kill()
+
+        def lost(node):
+            return node.ask("POST", "/v1/records?wait=1", "raw").json()["reach"].get("lost")
+
+        wait_until(lambda: lost(first) == lost(second) == ["phone"], "the phone is lost")
+        assert run("forget", "phone", "--node", first.url).code == 0
+        wait_until(lambda: lost(second) is None, "another node has forgotten it")
+        assert "phone" not in run("token", "revoke", "guest", "--node", second.url).err
