@@ -123,7 +123,7 @@ class FileMetadata:
         self.series_name = None
 
     def skip_id(self) -> None:
-        """Leave a retracted id for another, the same in every process, so that the upload can resume."""
+        """Leave a used-up id for another, the same in every process, so that the upload can resume."""
         assert self.series_name is not None
         number = int.from_bytes(hashlib.sha256(self.id.encode()).digest())
         self.id, self.attributes["series"] = value_id(self.series_name, make_id(number >> 128, number))
@@ -323,17 +323,20 @@ class FileSender:
         """
         if not self.metadata.series_name or self._has_chosen:
             return
+        has_newest = True
         try:
             with self.transfer.ask("GET", series_path(self.metadata.series_name)) as response:
                 self.metadata.follow(response.decode(ReceivedRecord), self.file.manifest)
         except NodeRefused as refused:
             if refused.status not in (404, 410):
                 raise
-        while self._is_retracted():
+            has_newest = False
+        while self._is_used_up(has_newest=has_newest):
             self.metadata.skip_id()
         self._has_chosen = True
 
-    def _is_retracted(self) -> bool:
+    def _is_used_up(self, *, has_newest: bool) -> bool:
+        """Whether the id is retracted, or that of a version which has ended, since the name has no newest."""
         try:
             with self.transfer.ask("GET", record_path(self.metadata.id)) as response:
                 response.read()
@@ -341,7 +344,7 @@ class FileSender:
             if refused.status not in (404, 410):
                 raise
             return refused.code == "retracted"
-        return False
+        return not has_newest
 
     def _needs_others(self) -> bool:
         return self.wait not in (None, 1)

@@ -7,6 +7,8 @@ from io import BytesIO
 import pytest
 
 from dayfly import Client, NodeRefused, run_node
+from dayfly.cli.folders.newest import newest_files
+from dayfly.cli.lookup import current
 from node.settings.signing_keys import new_keys
 from tests.dayfly.commands import dayfly, on_terminal
 from tests.partitions import cuttable_cluster
@@ -178,4 +180,23 @@ def test_a_file_that_a_floor_only_hides_counts_as_retracted_and_can_be_sent_agai
         with pytest.raises(NodeRefused, match="retracted"):  # Bridges ask this before they send late.
             client.show("/v1/records/w/file")
         send(client, "w/file", b"same")
+        assert client.newest("w/file") is not None
+
+
+def test_a_first_value_whose_id_is_the_name_does_not_return_when_its_successor_has_expired(monkeypatch):
+    with run_node() as node:
+        client = Client(node.url)
+        client.post("first", id="w/text")
+        client.set("w/text", "second", ttl=10)
+        send(client, "w/file", b"first")
+        client.send(BytesIO(b"second"), id="w/file", version=True, ttl=10)
+        time_ns = time.time_ns
+        monkeypatch.setattr(time, "time_ns", lambda: time_ns() + 11 * 10**9)
+        wait_until(lambda: client.show("/v1/node")["records"] == 2, "the successors are swept")
+        assert client.show("/v1/records?newest=1")["records"] == client.show("/v1/topics")["topics"] == []
+        assert [(row.name, row.newest) for row in client.series()] == [("w/file", None), ("w/text", None)]
+        with pytest.raises(NodeRefused, match="not-found"):
+            client.show("/v1/files/w/file")
+        assert (current(client, "w/text"), newest_files(client, "w/")) == (None, {})
+        send(client, "w/file", b"first")
         assert client.newest("w/file") is not None
