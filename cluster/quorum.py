@@ -31,6 +31,10 @@ class QuorumQueries:
         """Return whether the counts may be too low, because another node had no room for the query."""
         return self._engine.confirmations.is_short(number)
 
+    def is_outdated(self, number: int) -> bool:
+        """Return whether only a new query can still count all nodes."""
+        return self._engine.confirmations.is_outdated(number)
+
     def holders(self, number: int) -> list[tuple[str, str, float]] | None:
         """Return (name, name of its relay, monotonic time) of each node that confirmed every record.
 

@@ -3,6 +3,7 @@
 import json
 import random
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
@@ -78,6 +79,26 @@ def test_files_and_folders_wait_for_the_far_nodes_that_keep_files(tmp_path):
         without_link(first, others)[0].signal(signal.SIGSTOP)
         code, reaches = send(folder, "--timeout", "1s")  # Nothing is uploaded.
         assert (code, [ok < of for ok, of in reaches]) == (4, [True] * len(reaches))
+
+
+def test_a_goodbye_during_a_wait_with_partial_views_is_no_failure():
+    with cluster("--mesh-max", "4") as c, ThreadPoolExecutor() as pool:
+        first = c.add()
+        for _ in range(9):
+            c.add()
+        full = c.add("--records-max", "1")
+        wait_until(
+            lambda: full.wait_ready().ask("PUT", "/v1/records/filler", "x").status == 201, "it is full"
+        )
+        wait_until(
+            lambda: all(n.wait_ready().get("/v1/node")["tier"] == "partial" for n in c.nodes), "partial"
+        )
+        wait_until(lambda: post(first, "1s") == (202, 10, 11), "only the full node lacks a post")
+        records = first.records
+        waiting = pool.submit(post, first, "40s")
+        wait_until(lambda: first.records > records, "the wait has begun")
+        full.signal(signal.SIGTERM)
+        assert waiting.result() == (201, 10, 10)
 
 
 def test_two_nodes_behind_one_address_both_count(run, key):
