@@ -1,7 +1,7 @@
 """`docs/examples/follow.mjs` follows current values, and resumes from its position."""
 
 import json
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
@@ -36,6 +36,30 @@ def following_values(nodes, **options):
             assert program.log.read_text().splitlines() == expected
 
         yield expect
+
+
+@contextmanager
+def changes_in_javascript(nodes):
+    """Provide a function that returns all changes so far, as pairs of name and text."""
+    with running(*node_js(), VALUES, MODULE, json.dumps([[node.url for node in nodes], {}])) as program:
+
+        def changes():
+            lines = [line.split() for line in program.log.read_text().split("\n")[:-1]]
+            return [(words[1], "".join(words[2:])) for words in lines if words[0] != "caught-up"]
+
+        yield changes
+
+
+@contextmanager
+def changes_in_python(nodes):
+    got = []
+    with Client(*(node.url for node in nodes)).watch_values() as values:
+
+        def changes():
+            got.extend((name, record and record.raw) for name, record in iter(lambda: values.next(0), None))
+            return got
+
+        yield changes
 
 
 def test_names_select_current_values_beside_a_prefix():
@@ -73,6 +97,46 @@ def test_a_failover_yields_only_what_differs_and_the_last_node_tells_of_its_trou
             expect("caught-up isolated")
             Client(second.url).set("k/stays", "2")
             expect("value k/stays 2")
+
+
+def test_a_troubled_survivor_brings_back_nothing_and_is_believed_once_it_is_well():
+    with cuttable_cluster(3) as c, ExitStack() as stack:
+        first, second, _ = c.nodes
+        client, survivor = Client(first.url), Client(second.url)
+        for name in ("k/corrected", "k/withdrawn"):
+            client.set(name, "old", wait="all", wait_s=30)
+        in_javascript = stack.enter_context(changes_in_javascript([first, second]))
+        in_python = stack.enter_context(changes_in_python([first, second]))
+
+        def expect(**texts):
+            texts = {f"k/{name}": text for name, text in texts.items()}
+            wait_until(
+                lambda: table(in_javascript()) == table(in_python()) == texts, f"both have {texts}", 60
+            )
+
+        def table(changes):
+            return {name: text for name, text in dict(changes).items() if text}
+
+        expect(corrected="old", withdrawn="old")
+        c.cut(second)
+        wait_until(lambda: survivor.set("k/local", "one").warning, "it knows that it is isolated")
+        client.set("k/corrected", "new", wait=2, wait_s=30)
+        client.retract_series("k/withdrawn", wait=2, wait_s=30)
+        undone = client.set("k/undone", "new", wait=2, wait_s=30)
+        client.set("k/short", "new", ttl=10)
+        expect(corrected="new", undone="new", short="new")
+        counts = len(in_javascript()), len(in_python())
+        first.kill()
+        expect(corrected="new", undone="new", local="one")
+        two = survivor.set("k/local", "two")
+        expect(corrected="new", undone="new", local="two")
+        survivor.retract(two.id)
+        expect(corrected="new", undone="new", local="one")
+        Client(c.nodes[2].url).retract(undone.id)
+        c.heal()
+        expect(corrected="new", local="one")
+        for changes, count in zip((in_javascript(), in_python()), counts, strict=True):
+            assert [change for change in changes[count:] if change[1] == "old"] == []
 
 
 RESUME = """import(process.argv[1]).then(async ({ follow }) => {
