@@ -24,7 +24,8 @@ BACKLOG, WITHDRAWN = (2_500, 50) if LONG else (600, 5)
 
 
 def last_screen(program):
-    lines = program.log.read_text().split("\n")[:-1]
+    # The log also has standard error, with the cause of each failed connection.
+    lines = [line for line in program.log.read_text().split("\n")[:-1] if line.startswith("{")]
     return json.loads(lines[-1]) if lines else {"trouble": "starting", "items": {}}
 
 
