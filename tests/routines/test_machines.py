@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from cluster.keys.cluster_key import SECRET_BYTES, ClusterKey
-from tests.routines.site import Machine, routine
+from tests.routines.site import Machine, assert_each_has, routine
 
 NEW_DISK = "pi is back, with a new disk"
 
@@ -31,6 +31,18 @@ async def test_a_rolling_restart_is_silent(site):
         await site.hears()
         await nas.shows()
         await pi.shows()
+
+
+@pytest.mark.parametrize(
+    ("down_after", "warnings"), [("5m", []), ("off", ["pi is the only watched machine that can send"])]
+)
+@routine
+async def test_two_machines_with_one_name_count_as_two(site, down_after, warnings):
+    first = await site.start("pi")
+    await site.start("pi", data_dir=site.folder / "other", down_after=down_after)
+    await site.hears()
+    status = (await first.ask("GET", "/v1/status")).json()
+    assert_each_has([each["found"] for each in status["warnings"]], warnings)
 
 
 @pytest.mark.alarm(silent="clock posts")

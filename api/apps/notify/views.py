@@ -85,12 +85,12 @@ def warnings(
     """Return why an alert might reach nobody. `checks` are all checks, if the caller has read them."""
     checks = [*(node.checks.under("", "", node.wall_ms()) if checks is None else checks)]
     members = node.cluster.registry.machines
-    values = filter(None, (members.own, *(machine.value for machine in members.others())))
-    watched = {value.name for value in values if value.down_after_ms}
+    values = [(node.id.hex(), members.own), *((machine.node, machine.value) for machine in members.others())]
+    watched = [(id, value.name) for id, value in values if value and value.down_after_ms]
     others = {machine.value.name: machine.is_present for machine in members.others()}
     found = [warning for view in views for warning in _of_rule(view, others)]
     # A demo shows the notices about its nodes on its own screen.
-    to_forward = set[str]() if node.config.is_demo else watched
+    to_forward = set[str]() if node.config.is_demo else {name for _, name in watched}
     found += [*_unforwarded(node, to_forward, checks), *_unwatched(node, views, watched)]
     planned = (plan.name for plan in node.plans.scheduler.index.under("") if plan.raw)
     if names := unsignable(node, chain((check.name for check in checks), planned)):
@@ -154,22 +154,29 @@ def _unforwarded(node: Node, watched: set[str], checks: Iterable[KnownCheck]) ->
         yield WarningView(f"no destination gets the alarms of {named}", fix)
 
 
-def _unwatched(node: Node, views: Sequence[RuleView], watched: set[str]) -> Iterator[WarningView]:
+def _unwatched(
+    node: Node, views: Sequence[RuleView], watched: list[tuple[str, str]]
+) -> Iterator[WarningView]:
     """Yield a warning if fewer than two watched machines can send.
 
     Only a watched machine reports another one, and a node that is not watched may be away.
+    `watched` has the id of each machine's node, and its name.
     """
+    senders = node.forwarder.senders.values()
     reporting = set[str]()
-    for sender in node.forwarder.senders.values():
-        if any(sender.rule.takes(series_name(name), MACHINE_DOWN_PRIORITY, True) for name in watched):
+    for sender in senders:
+        if any(sender.rule.takes(series_name(name), MACHINE_DOWN_PRIORITY, True) for _, name in watched):
             reporting.add(sender.rule.name)
     relevant = [view for view in views if view.name in reporting] or views
-    able = watched & {each.name for view in relevant for each in view.nodes}
+    rules = {view.name for view in relevant}
+    in_line = {id for sender in senders if sender.rule.name in rules for id in sender.nodes_in_line()}
+    able = [name for id, name in watched if id in in_line]
     if views and len(able) < 2 and not any(map(is_starting, relevant)):
         who = f"{min(able)} is the only watched machine that" if able else "no watched machine"
         found = f"{who} can send, so nobody may report a machine that goes down"
         if len(watched) < 2:
             fix = "set --down-after 30s on two machines that stay on, and restart their nodes"
         else:
-            fix = f"check {', '.join(sorted(watched - able))} with `dayfly peers` and `dayfly notify test`"
+            unable = sorted({name for id, name in watched if id not in in_line})
+            fix = f"check {', '.join(unable)} with `dayfly peers` and `dayfly notify test`"
         yield WarningView(found, fix)
