@@ -103,6 +103,7 @@ class Access:
         unencrypted: notes valid secrets that crossed a network without TLS. It refuses them only if told to.
         session_grant: finds the grant of a cookie or `X-Session-Id`. Not asked on a wholly open node.
         check_network: returns the refusal for an IP address that the port does not serve, or None.
+        why_private: ends the refusal of a client without credentials; see `Config`.
     """
 
     def __init__(
@@ -125,6 +126,7 @@ class Access:
         self.named: NamedTokens | None = None
         self.session_grant: SessionHook | None = None
         self.check_network: Callable[[str], Problem | None] = lambda _: None
+        self.why_private = ""
         self.grant_watcher = GrantWatcher()
         self.unencrypted = Unencrypted()
         self.credentials = credentials or Credentials()
@@ -351,7 +353,7 @@ class Access:
         if any(e.post or (is_push and e.is_unifiedpush) if writes else e.read for e in waiting):
             return not_ready()
         return self._unauthorized(
-            f"{'posting' if writes else 'reading'} needs a user and password, or a token"
+            f"{'posting' if writes else 'reading'} needs a user and password, or a token{self.why_private}"
         )
 
     def _with_open_retract(self, grant: Grant, headers: Headers, address: str) -> Grant:

@@ -72,7 +72,7 @@ def _who(config: Config) -> str:
     access = config.access
     anybody = "anybody who reaches it" if exposed_endpoints(config) else "anybody on this machine"
     if not access.is_open:
-        return "clients of this node need a token to read and to post."
+        return f"clients of this node need a token to read and to post{config.why_private}."
     if access.anyone_reads and access.anyone_posts:
         return f"{anybody} can post and read."
     protected = "posting" if access.anyone_reads else "reading"

@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from dayfly import Client, run_node
+from dayfly import Client, NodeRefused, run_node
 from dayfly.embedded.settings import config_of
 from node.settings import needs_key
 from node.settings.config import load
 from node.settings.needs_key import check_key
 from node.settings.sources import ConfigError, gather, is_private
 from tests.dayfly.commands import dayfly
-from tests.processes import NodeProcess, free_port
+from tests.processes import NodeProcess, free_port, wait_until
 
 
 @pytest.fixture
@@ -32,12 +32,28 @@ def test_a_node_with_a_key_serves_only_its_own_user(key):
     node = NodeProcess(["--http", str(port), "--no-multicast", "--key-file", key], port, exact=True)
     try:
         node.start().wait_ready()
+        # Such a node was open in 0.15.0, so its operator and its clients are told what has closed it.
+        wait_until(lambda: "--no-private" in node.log.read_text(), "the log names the way out")
+        assert "--no-private" in node.ask("GET", "/v1/records").json()["detail"]
         assert node.ask("GET", "/listAllRecentData").status == 401
         assert node.ask("POST", "/v1/records", "hello").status == 401
         assert dayfly("post", "hello", "--node", node.url).code == 0
     finally:
         node.kill()
         node.log.unlink()
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_named"),
+    [({"http": 0}, True), ({"http": 0, "private": True}, False), ({"write_token": "pen"}, False)],
+)
+def test_a_refusal_names_the_key_only_if_that_has_made_the_node_private(key, settings, is_named):
+    with (
+        run_node(key_file=key, **settings) as node,
+        pytest.raises(NodeRefused, match="posting needs") as refused,
+    ):
+        Client(node.url).post("hello")
+    assert ("private=False" in str(refused.value)) is is_named
 
 
 def test_only_the_user_opens_a_node_with_a_key(key):
