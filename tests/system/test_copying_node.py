@@ -83,6 +83,15 @@ def test_the_client_lists_elsewhere_and_watches_here(pair):
         assert next(watch).raw == "news"
 
 
+def test_a_watch_of_values_says_that_it_waits_for_the_copy(pair):
+    _, node = pair
+    told = []
+    with Client(node.url).watch_values("home/") as watch:
+        watch.report = told.append
+        wait_until(lambda: watch.next(0) is None and told, "the watch reports its wait")
+    assert f"{node.url} is still copying" in told[0]
+
+
 def test_a_restarted_node_knows_what_has_happened_meanwhile(tmp_path):
     address = f"127.0.0.1:{free_port()}"
     with cluster() as c, ThreadPoolExecutor(7) as pool:
