@@ -3,15 +3,18 @@
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
 import trio.testing
 
-from cluster.protocol.engine_io import Tick
-from cluster.protocol.messages import CONFIRM_DIGESTS_MAX
+from cluster.broadcast.confirmations import Confirmations
+from cluster.protocol.engine_io import Now, Tick, WaitStarted
+from cluster.protocol.messages import CONFIRM_DIGESTS_MAX, Held
+from cluster.quorum import QuorumQueries
 from node.node import Node
-from node.replication.waiting import AWAITED_RECORDS_MAX, Histogram, TooManyWaiters
+from node.replication.waiting import AWAITED_RECORDS_MAX, Histogram, TooManyWaiters, Waiters
 from node.settings.config import load
 from node.settings.sources import gather
 
@@ -90,3 +93,38 @@ def test_a_histogram_bound_includes_the_value_itself() -> None:
         seen.observe(seconds)
     assert seen.counts == [2, 1, 1]
     assert seen.sum == pytest.approx(7.65)
+
+
+@pytest.mark.parametrize(("wanted", "timeout_s"), [(2, 5), (None, 6)])
+async def test_a_goodbye_fails_no_wait_on_a_slow_tree(wanted, timeout_s, autojump_clock) -> None:
+    """An answer takes 4.5 s. A wait for 2 nodes has no time to ask anew, and a wait for all must."""
+    own, peer, far = (bytes([n]) * 16 for n in range(3))
+    stopped = set()
+    holdings = SimpleNamespace(has=lambda digest: True)
+    confirmations = Confirmations(
+        own, [peer], holdings, None, lambda: frozenset({own, peer, far} - stopped), stopped.__contains__
+    )
+
+    def now():
+        return Now(trio.current_time(), 0)
+
+    async def answer(number):
+        await trio.sleep(4.5)
+        confirmations.held(peer, Held(own, number, [1]), now())
+        quorum.on_counts(number)
+
+    def feed(event):
+        if isinstance(event, WaitStarted):
+            confirmations.ask(event, 2, now(), onward=True)
+            nursery.start_soon(answer, event.number)
+        else:
+            confirmations.forget(event.number)
+
+    quorum = QuorumQueries(SimpleNamespace(confirmations=confirmations), feed)
+    waiters = Waiters(SimpleNamespace(quorum=quorum, links={}), now)
+    async with trio.open_nursery() as nursery:
+        with waiters.begin(1, wanted, timeout_s) as waiter:
+            waiter.ask([b"digest"])
+            stopped.add(far)
+            await waiter.wait()
+    assert waiter.satisfied
