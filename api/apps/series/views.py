@@ -8,6 +8,7 @@ from api.feeds.encodings import RecordView
 from node.apps.alerts.checks.state import KnownCheck, State
 from node.apps.alerts.plans.plan import StoredPlan
 from node.schema.reach import Reach
+from node.schema.results import SeriesReceipt
 
 
 class PlanView(msgspec.Struct, frozen=True):
@@ -93,18 +94,11 @@ class HistoryView(msgspec.Struct, frozen=True, omit_defaults=True):
     next: str = ""
 
 
-class RetractedSeriesView(msgspec.Struct, frozen=True, omit_defaults=True):
+class RetractedSeriesView(SeriesReceipt, frozen=True, omit_defaults=True):
     """`retracted` is the number of values that were retracted, and `cancelled` says whether a plan or a
     check was. If the client waited for other nodes, `reach` says how many have taken over all of it.
     `unconfirmed` names the nodes that have not confirmed the end of a check. They learn of it when they
     link. `warning` says if values that this node did not hold may return."""
-
-    name: str
-    retracted: int
-    cancelled: bool
-    reach: Reach | None = None
-    unconfirmed: list[str] = []
-    warning: str = ""
 
 
 def check_view(status: KnownCheck) -> CheckView:
