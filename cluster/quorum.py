@@ -35,6 +35,10 @@ class QuorumQueries:
         """Return whether only a new query can still count all nodes."""
         return self._engine.confirmations.is_outdated(number)
 
+    def inherit(self, number: int, outdated: int) -> None:
+        """Let a new query wait for the nodes that the outdated one did."""
+        self._engine.confirmations.inherit(number, outdated)
+
     def holders(self, number: int) -> list[tuple[str, str, float]] | None:
         """Return (name, name of its relay, monotonic time) of each node that confirmed every record.
 

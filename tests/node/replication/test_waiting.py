@@ -95,9 +95,16 @@ def test_a_histogram_bound_includes_the_value_itself() -> None:
     assert seen.sum == pytest.approx(7.65)
 
 
-@pytest.mark.parametrize(("wanted", "timeout_s"), [(2, 5), (None, 6)])
-async def test_a_goodbye_fails_no_wait_on_a_slow_tree(wanted, timeout_s, autojump_clock) -> None:
-    """An answer takes 4.5 s. A wait for 2 nodes has no time to ask anew, and a wait for all must."""
+@pytest.mark.parametrize(
+    ("wanted", "timeout_s", "is_one_named"), [(2, 5, False), (None, 6, False), (None, 6, True)]
+)
+async def test_a_goodbye_fails_no_wait_on_a_slow_tree(
+    wanted, timeout_s, is_one_named, autojump_clock
+) -> None:
+    """An answer takes 4.5 s. A wait for 2 nodes has no time to ask anew, and a wait for all must.
+
+    It still waits for a node that only an answer to its first question has named.
+    """
     own, peer, far = (bytes([n]) * 16 for n in range(3))
     stopped = set()
     holdings = SimpleNamespace(has=lambda digest: True)
@@ -125,6 +132,8 @@ async def test_a_goodbye_fails_no_wait_on_a_slow_tree(wanted, timeout_s, autojum
     async with trio.open_nursery() as nursery:
         with waiters.begin(1, wanted, timeout_s) as waiter:
             waiter.ask([b"digest"])
+            if is_one_named:
+                confirmations.held(peer, Held(own, 1, [0], linked=b"n" * 16), now())
             stopped.add(far)
             await waiter.wait()
-    assert waiter.satisfied
+    assert waiter.satisfied is not is_one_named
