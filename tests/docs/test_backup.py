@@ -48,7 +48,8 @@ def test_the_routers_token_works_and_an_alarm_reaches_the_phone(receiver, tmp_pa
         new_nas.type(f"{join} {new_nas.options} --down-after 30s")
         new_nas.start()
         assert new_nas.type(f"curl -fsS -u :{token} {new_nas.url}/v1/ping/router/alive") == "OK"
-        wait_until(lambda: summary() == "All fine: 2 checks, 2 machines", "a node serves the destination")
+        fine = "All fine: 2 checks, 2 machines (1 paused)"
+        wait_until(lambda: summary() == fine, "a node serves the destination")
         assert not rings("report-missing")
         new_nas.type("dayfly resume jobs/")
         wait_until(lambda: rings("report-missing"), "the phone has the alarm")

@@ -41,6 +41,7 @@ EXPLAINS = {
     "JSON with `in` or `at` instead of `delay`": ["delay json in: 2.events*"],
     "a file with a delay": ["delay file: 200 -> 40014"],
     "`since=1d`": ["since 1d: 40008 -> 200"],
+    "a poll with `since` over two minutes ahead": ["since 4000000000: 4.events*"],
     "a clear or delete before a later message of its series": [
         "delete and post again: 4.events.[12].*",
     ],
