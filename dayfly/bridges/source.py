@@ -10,6 +10,7 @@ from dayfly.client.http.policy import Patience, RequestError
 from dayfly.client.progress import RECONNECT_S
 from dayfly.client.transport import keep_trying
 from node.http_client.media_types import NDJSON
+from node.schema.subcodes import NAME_IS_AHEAD
 
 # The JSON of a post. It has an id, so posting it is idempotent.
 NewRecord = dict[str, Any]
@@ -41,11 +42,12 @@ def post_with_retries(
         NodeRefused: the request itself is wrong, for example its credentials.
     """
     done: dict[int, LineReceipt] = {}
+    refused_by: set[str] = set()
     reported = False
 
     def post_rest() -> None:
         while records := {number: record for number, record in batch().items() if number not in done}:
-            _post(client, records, done)
+            _post(client, records, done, refused_by)
             if reported:
                 report("a node takes records again")
 
@@ -62,10 +64,15 @@ def post_with_retries(
     return done
 
 
-def _post(client: Client, records: Mapping[int, NewRecord], done: dict[int, LineReceipt]) -> None:
+def _post(
+    client: Client, records: Mapping[int, NewRecord], done: dict[int, LineReceipt], refused_by: set[str]
+) -> None:
     """Try once to post the records. Add each final answer (stored or permanently refused) to `done`.
 
-    Raises NodeRefused or NodeUnreachable if any record has no final answer.
+    A name that lies ahead of a node's clock must not hold up the others, but another node may take it. So its
+    refusal is final when the turn returns to a node in `refused_by`, which has refused such a name before.
+
+    Raises NodeRefused or NodeUnreachable if the node has failed.
     """
     body = msgspec.json.Encoder().encode_lines(records.values())
     with client.ask("POST", "/v1/records", body, content_type=NDJSON, repeatable=True) as response:
@@ -73,8 +80,16 @@ def _post(client: Client, records: Mapping[int, NewRecord], done: dict[int, Line
     if len(receipts) != len(records):
         client.transport.health.failed(response.address)
         raise NodeUnreachable("the answer of the node broke off")
-    done |= {number: each for number, each in zip(records, receipts, strict=True) if each.status < 500}
-    for receipt in receipts:
-        if receipt.status >= 500:
-            client.transport.health.failed(response.address)  # The transport does not read the receipts.
+    is_last_try = response.address.label in refused_by
+    failures: list[LineReceipt] = []
+    for number, receipt in zip(records, receipts, strict=True):
+        if receipt.status < 500 or (is_last_try and NAME_IS_AHEAD in receipt.detail):
+            done[number] = receipt
+        else:
+            failures.append(receipt)
+    if failures:
+        client.transport.health.failed(response.address)  # The transport does not read the receipts.
+    for receipt in failures:
+        if NAME_IS_AHEAD not in receipt.detail:
             raise NodeRefused(receipt.status, receipt.code, receipt.detail)
+        refused_by.add(response.address.label)

@@ -11,6 +11,7 @@ from node.names.new_id import new_value_id
 from node.settings.signing_keys import new_keys
 from tests.partitions import cuttable_cluster
 from tests.processes import cluster, wait_until
+from tests.system.offset_clock import offset_time_ns
 from validator.floors import NAME, floor_id
 
 pytestmark = pytest.mark.heavy
@@ -80,10 +81,6 @@ def test_a_signed_floor_hides_values_up_to_its_signed_time(tmp_path):
         assert replayed["current"] == {"name": "news/a", "id": later["id"]}
 
 
-def _time_ns(offset_file):
-    return time.clock_gettime_ns(time.CLOCK_REALTIME) + int(offset_file.read_text()) * 10**9
-
-
 @pytest.mark.parametrize("restarts", [False, True])
 def test_the_floor_of_a_clock_that_was_ahead_erases_no_later_value(tmp_path, restarts):
     offset = tmp_path / "offset"
@@ -94,7 +91,7 @@ def test_the_floor_of_a_clock_that_was_ahead_erases_no_later_value(tmp_path, res
 
     set_clock(HOUR_S)
     with cluster() as c:
-        c.constants["time.time_ns"] = partial(_time_ns, offset)
+        c.constants["time.time_ns"] = partial(offset_time_ns, offset)
         node = c.add("--data-dir", str(tmp_path / "data")).wait_ready()
         assert node.ask("DELETE", "/v1/series/w/k").status == 200
         if restarts:

@@ -1,0 +1,67 @@
+"""A name whose value lies ahead of the clock holds up no other, and gets no false receipt."""
+
+import json
+from contextlib import contextmanager
+from functools import partial
+
+import pytest
+
+from dayfly import Client, NodeRefused
+from tests.dayfly.commands import dayfly
+from tests.processes import cluster
+from tests.system.offset_clock import offset_time_ns
+
+pytestmark = pytest.mark.heavy
+
+HOUR_S = 3_600
+NAME = "home/door"
+SERIES = {"series": "door"}
+
+
+@contextmanager
+def after_a_clock_was_ahead(tmp_path, ahead_s):
+    """Yield a cluster whose node has set `NAME` that far ahead, and has restarted with the right time."""
+    offset = tmp_path / "offset"
+    offset.write_text(str(ahead_s))
+    with cluster() as c:
+        c.constants["time.time_ns"] = partial(offset_time_ns, offset)
+        node = c.add("--data-dir", str(tmp_path / "data")).wait_ready()
+        assert node.ask("PUT", f"/v1/series/{NAME}", "open").status == 201
+        node.kill()
+        offset.write_text("0")
+        node.start().wait_ready()
+        yield c
+
+
+def post_lines(nodes, *lines):
+    stdin = "".join(json.dumps(line) + "\n" for line in lines).encode()
+    return dayfly("post", "--lines", "--json", stdin=stdin, DAYFLY_NODE=",".join(node.url for node in nodes))
+
+
+def test_a_refused_name_holds_up_no_later_line(tmp_path):
+    value = {"id": "home/1", "raw": "shut", "attributes": SERIES}
+    with after_a_clock_was_ahead(tmp_path, 25 * HOUR_S) as c:
+        (node,) = c.nodes
+        result = post_lines([node], value, *({"id": f"line/{n}", "raw": "x"} for n in range(600)))
+        assert result.code == 1
+        assert f"line 1 is skipped: the last value of {NAME}" in result.err
+        assert "waiting" not in result.err
+        assert len(list(Client(node.url).list(prefix="line/"))) == 600
+
+        c.add()
+        c.wait_linked()
+        assert post_lines(c.nodes, value).code == 0  # The other node lacks the value that is ahead.
+
+
+def test_a_refused_name_holds_up_no_later_batch(tmp_path, monkeypatch):
+    monkeypatch.setattr("dayfly.client.record_batches.BATCH_RECORDS_MAX", 2)
+    ids = ["home/1", "shed/1", "shed/2", "home/2", "shed/3"]
+    with after_a_clock_was_ahead(tmp_path, 25 * HOUR_S) as c:
+        with pytest.raises(NodeRefused, match=r"texts\[0\]: the last value of") as caught:
+            Client(c.nodes[0].url).post_many(["shut"] * 5, ids=ids, attributes=SERIES)
+        assert caught.value.code == "wrong-clock"
+        assert [each.id for each in caught.value.receipts if each] == ["shed/1", "shed/2", "shed/3"]
+
+        c.add()
+        c.wait_linked()
+        assert len(Client(*(n.url for n in c.nodes)).post_many(["shut"] * 5, ids=ids, attributes=SERIES)) == 5
