@@ -251,6 +251,29 @@ def test_a_node_that_is_behind_loses_only_reads_and_only_to_a_better_one(
         assert transfer.retry(lambda: transfer.address.node, is_read=True) == urls[reader]
 
 
+@pytest.mark.parametrize("status", [200, 404])
+@pytest.mark.parametrize(
+    ("method", "path", "second_word", "warnings"),
+    [
+        ("GET", "/v1/series/a", "behind", 1),
+        ("GET", "/v1/records/a", "behind", 1),
+        ("GET", "/v1/series/a", "ok", 0),
+        ("PUT", "/v1/series/a", "behind", 0),
+        ("GET", "/v1/node", "behind", 0),
+    ],
+)
+def test_records_from_a_node_that_is_behind_come_with_a_warning(status, method, path, second_word, warnings):
+    with (
+        mock_node(status, {"dayfly-health": "behind"}) as first,
+        mock_node(status, {"dayfly-health": second_word}) as second,
+    ):
+        client, warned = Client(first.url, second.url), []
+        client.transport.warn = warned.append
+        with suppress(NodeRefused), client.ask(method, path):
+            pass
+        assert ["is behind, so its answer may be outdated" in each for each in warned] == [True] * warnings
+
+
 @pytest.mark.parametrize(("second_word", "asked", "warnings"), [("ok", 1, 0), ("behind", 0, 1)])
 def test_a_folders_indexes_are_retracted_where_it_was_listed(second_word, asked, warnings):
     with (
