@@ -77,6 +77,7 @@ class FileView(msgspec.Struct, frozen=True, omit_defaults=True):
         mode, mtime_ms: the permission bits and the time of the last change, if the sender gave them.
         replaces: only from the Python client's `send`. The id of the version with other bytes that this one
             follows.
+        ended: only with `?spread`. A later version has replaced this one and is gone, so the name has none.
     """
 
     id: str
@@ -100,6 +101,7 @@ class FileView(msgspec.Struct, frozen=True, omit_defaults=True):
     mode: int | None = None
     mtime_ms: int | None = None
     replaces: str = ""
+    ended: bool = False
 
 
 class BatchFile(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):

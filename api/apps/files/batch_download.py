@@ -58,9 +58,11 @@ def add_batch_download(routes: Blueprint, node: Node) -> None:
 
 
 def _whole(node: Node, id: str) -> File | None:
-    """Return a file, or None alike if it is absent, incomplete here, or not the client's to read."""
+    """Return a file, or None alike if it is absent, ended, incomplete here, or not the client's to read."""
     with suppress(Problem, FileError):
         file = visible_file(node, id)
+        if node.series.has_ended(file.record):  # An inbox must see its description, which says so.
+            return None
         node.files.content(file)
         return file if node.files.is_whole(file.manifest.content) else None
     return None

@@ -391,6 +391,8 @@ def _other_pool(version: Version, file: FileView, pool: Pool, tries: int) -> Poo
     """Return the pool into which a file belongs, or None if it is to be downloaded in this one."""
     if file.sha256 != version.sha256:
         raise _GoneError("another file has its id now")
+    if file.ended:
+        raise _GoneError("a later version has replaced it, and is gone")
     is_small = file.size <= QUICK_BYTES_MAX
     is_here = file.chunks_here == file.chunks
     # Other nodes fetch a file only when a client waits for it.

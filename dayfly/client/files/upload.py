@@ -366,7 +366,7 @@ class FileSender:
         with self.transfer.ask("GET", f"/v1/records/{quote(file.id, safe='')}") as response:
             if response.decode(ReceivedRecord).attributes != self.metadata.attributes:
                 return False  # the node decides whether that is a conflict
-        return not (needs_upload(file, self._needs_others()) or self._may_be_dropped())
+        return not (file.ended or needs_upload(file, self._needs_others()) or self._may_be_dropped())
 
     def _may_be_dropped(self) -> bool:
         """Whether the index of a folder may hide the file. Posting it again then brings it back."""

@@ -30,6 +30,13 @@ def test_only_the_legacy_routes_take_a_form_with_an_unusable_field(node, field, 
         assert node.ask("POST", path, form, content_type=type).status in (200, 201), path
 
 
+def test_a_download_does_not_wait_for_other_nodes(node):
+    assert node.ask("PUT", "/v1/files/here", b"x").status == 201
+    answer = node.ask("GET", "/v1/files/here?wait=all")
+    assert (answer.status, "add `spread`" in answer.body.decode()) == (400, True)
+    assert node.ask("GET", "/v1/files/here?spread&wait=all").status == 200
+
+
 def test_the_list_of_files_does_not_select_by_name(node):
     answer = node.ask("GET", "/v1/files?name=a")
     assert (answer.status, "`name`" in answer.body.decode()) == (400, True)

@@ -1,0 +1,61 @@
+"""A version whose successor has expired stays readable by its id, but nothing takes it for current."""
+
+import json
+
+import pytest
+
+from tests.api.nodes import lone_node
+from tests.dayfly.cli.folders.inboxes import inbox, put  # noqa: F401 - a fixture
+from tests.dayfly.commands import dayfly
+from tests.processes import wait_until
+
+pytestmark = pytest.mark.heavy  # The shortest TTL is 10 s.
+
+ENDED = ("first", "w/second", "site/a", "by-put", "by-send")
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("sent") / "site"
+    folder.mkdir()
+    for name in "ab":
+        (folder / name).write_text(name)
+    return str(folder)
+
+
+@pytest.fixture(scope="module")
+def node(site):
+    with lone_node() as node:
+        assert dayfly("send", site, "--node", node.wait_ready().url).code == 0
+        for name, data in [("first", b"1"), ("w/second", b"1"), ("w/second", b"2")]:
+            put(node, name, data)
+        for name in ("by-put", "by-send"):
+            put(node, name, b"1")
+        for name in ENDED:
+            assert node.ask("PUT", f"/v1/files/{name}?version=1&ttl=10s", b"brief").status == 201
+        paths = [f"/v1/files/{name}?spread" for name in ENDED]
+        wait_until(lambda: all(node.ask("GET", path).status == 404 for path in paths), "they have expired")
+        yield node
+
+
+def test_a_new_inbox_does_not_save_it(node, inbox, tmp_path):  # noqa: F811
+    with inbox(node, tmp_path / "in") as box:
+        box.has("site/b", b"b")
+        for name in ("first", "w/second"):
+            path = box.folder / name
+            told = f"{name}: not saved: a later version has replaced it, and is gone"
+            wait_until(lambda: told in box.err.read_text() or path.exists(), "it has decided")  # noqa: B023
+            assert not path.exists()
+
+
+@pytest.mark.parametrize("name", ["first", "w/second"])
+def test_only_an_exact_job_encodes_it(node, name):
+    body = json.dumps({"file_path": name}).encode()
+    assert node.ask("POST", "/v1/jobs", body).status == 404
+    assert node.ask("POST", "/v1/jobs?exact=1", body).status in (202, 415)  # It is no video.
+
+
+def test_an_upload_of_its_bytes_under_its_id_brings_the_name_back(node):
+    assert node.ask("PUT", "/v1/files/by-put", b"1").status == 200
+    assert dayfly("send", "-", "--id", "by-send", "--node", node.url, stdin=b"1").code == 0
+    assert [node.ask("GET", f"/v1/files/{name}").body for name in ("by-put", "by-send")] == [b"1", b"1"]
