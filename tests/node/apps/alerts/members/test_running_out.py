@@ -20,8 +20,10 @@ from node.apps.alerts.status.troubles import shown_troubles, trouble_warning
 from node.apps.files.room import Room
 from node.schema.file_error import FileError
 from node.settings.self_signed import expiry_of, new_private_key, self_signed
+from node.settings.tokens_file import read_tokens_file
 from storage import StoreLimits, open_store
 from storage.files import BlobStore
+from tests.dayfly.commands import dayfly
 
 START_MS = 1_800_000_000_000
 MINUTE = 1 / 1440  # in days
@@ -152,6 +154,20 @@ def test_a_line_of_the_tokens_file_lives_from_the_time_of_its_file(world):
     assert world.on(85, node, *lines) == ["token?"]
     world.tokens[lines[1].key] = later = replace(lines[1], expires_ms=START_MS + 200 * 86_400_000)
     assert world.on(85, node, later) == []
+
+
+@pytest.mark.parametrize(("life", "found"), [("90d", [["token?"], ["token?", "token"]]), ("7d", [[], []])])
+def test_a_line_from_token_hash_keeps_its_age_in_a_fresh_file(world, tmp_path, life, found):
+    (path := tmp_path / "tokens").write_text(
+        dayfly("token", "hash", "tv", "--read", "*", "--expires", life).out
+    )
+    (line,) = read_tokens_file(path)
+    world.tokens[line.key] = line
+    last_day = (line.expires_ms - START_MS) / 86_400_000
+    world.day = last_day - 0.5
+    node = world.start()
+    node.tokens.note_file([line], world.wall_ms())
+    assert [world.on(day, node, line) for day in (world.day, last_day + MINUTE)] == found
 
 
 def test_a_new_line_of_the_same_name_is_a_successor_from_the_time_of_its_file(world, monkeypatch):
