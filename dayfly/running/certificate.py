@@ -13,7 +13,7 @@ from api import server_context
 from eventbus.log import Logger
 from node.core import Core
 from node.http_client.connection import fingerprint_of, unverified_context
-from node.settings.certificates import PEM_BYTES_MAX
+from node.settings.certificates import PEM_BYTES_MAX, Expiry
 
 _NO_DATES = (
     "the certificate is malformed, so the node cannot read its dates and will not warn before it expires"
@@ -33,6 +33,7 @@ class ServedCertificate:
         self._digests = self._read_digests()
         self._context = server_context(certificate, key)
         node.certificate = _shown_by(self._context)
+        node.issuer_expiry = self._read_issuer_expiry()
 
     def context(self) -> ssl.SSLContext:
         """Return the context for a new connection."""
@@ -54,6 +55,7 @@ class ServedCertificate:
         shown = _shown_by(context)
         has_dates, fingerprint = self._check_dates(shown), fingerprint_of(shown)
         self._digests, self._context, self._node.certificate = digests, context, shown
+        self._node.issuer_expiry = self._read_issuer_expiry()
         _log.info("certificate reloaded", sha256=fingerprint)
         result = f"certificate reloaded, with the SHA-256 fingerprint {fingerprint}"
         if has_dates:
@@ -72,6 +74,16 @@ class ServedCertificate:
             except OSError:
                 digests[path] = b""
         return digests
+
+    def _read_issuer_expiry(self) -> Expiry | None:
+        """Read the chain from the file, because `ssl` shows it only from Python 3.13 on."""
+        from node.settings.self_signed import issuer_expiry  # most nodes do not need `cryptography`
+
+        with suppress(OSError):
+            if self._certificate.is_file():
+                with self._certificate.open("rb") as file:
+                    return issuer_expiry(file.read(PEM_BYTES_MAX))
+        return None
 
     def _check_dates(self, der: bytes) -> bool:
         """Raise ValueError if the certificate is not valid now. Return whether its dates can be read."""

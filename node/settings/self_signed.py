@@ -117,6 +117,25 @@ def read_expiry(der: bytes) -> Expiry | None:
         return None
 
 
+def issuer_expiry(pem: bytes) -> Expiry | None:
+    """Return the end of the intermediate that has issued the file's first certificate, if that is earlier.
+
+    Its warning takes as long as the first one's. Roots do not count, because clients use their own copies.
+    Nor does the rest of the chain, which may hold an expired cross-signature that clients ignore.
+    """
+    try:
+        first, *chain = x509.load_pem_x509_certificates(pem)
+        own = expiry_of(first)
+        issuers = [each for each in chain if each.subject == first.issuer and each.subject != each.issuer]
+        end_ms = max((expiry_of(each).end_ms for each in issuers), default=own.end_ms)
+    except MALFORMED:
+        return None
+    if end_ms >= own.end_ms:
+        return None
+    fix = "it is the intermediate one in --http-cert, so get a new chain, then run dayfly reload"
+    return Expiry(end_ms - (own.end_ms - own.warn_ms), end_ms, fix)
+
+
 def is_ours(certificate: x509.Certificate) -> bool:
     """Return whether `self_signed` has made it."""
     try:
