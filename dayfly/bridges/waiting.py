@@ -7,7 +7,6 @@ delay's end. While batches follow each other quickly, nothing is asked.
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import Final, TypeVar
 
 import trio
@@ -87,11 +86,32 @@ class WaitingRecords:
             return response.decode(kind)
 
 
-class OutageFilter:
-    """Wraps a sink's `send`, and skips the records that were retracted while its receiver was unreachable.
+class OutageBacklog:
+    """Finds the records that were retracted while their receiver was unreachable.
 
-    It asks only about records that have waited for an outage, because each question transfers the text again.
+    Ask only about records that have waited for an outage, because each question transfers the text again.
     """
+
+    def __init__(self, client: Client, wall_ms: Callable[[], int]) -> None:
+        self._wall_ms = wall_ms
+        self._waiting = WaitingRecords(client, "", wall_ms)
+        self._outage_end_ms = 0
+
+    def has_waited(self, record: ReceivedRecord, *, was_down: bool) -> bool:
+        """Call this before each try. `was_down` tells of an outage since the previous try began."""
+        if was_down:
+            self._outage_end_ms = max(self._outage_end_ms, self._wall_ms(), record.time_stamp)
+        return record.time_stamp <= self._outage_end_ms and not isinstance(record, Retraction)
+
+    def why_gone(self, record: ReceivedRecord) -> Unsendable | None:
+        """Ask a node about a record. Return None if it is still to be sent."""
+        for _, reason in self._waiting.gone([record], [record], is_retry=True):
+            return Unsendable(reason)
+        return None
+
+
+class OutageFilter:
+    """Wraps a sink's `send`, and skips the records that were retracted while its receiver was unreachable."""
 
     def __init__(
         self,
@@ -100,18 +120,14 @@ class OutageFilter:
         wall_ms: Callable[[], int],
     ) -> None:
         self._send = send
-        self._wall_ms = wall_ms
-        self._waiting = WaitingRecords(client, "", wall_ms)
+        self._backlog = OutageBacklog(client, wall_ms)
         self._is_down = False
-        self._outage_end_ms = 0
 
     async def send(self, record: ReceivedRecord) -> Failure | None:
-        if self._is_down:
-            self._outage_end_ms = max(self._outage_end_ms, self._wall_ms(), record.time_stamp)
-        if record.time_stamp <= self._outage_end_ms and not isinstance(record, Retraction):
-            ask = partial(self._waiting.gone, [record], [record], is_retry=True)
-            for _, reason in await trio.to_thread.run_sync(ask, abandon_on_cancel=True):
-                return Unsendable(reason)
+        if self._backlog.has_waited(record, was_down=self._is_down):
+            gone = await trio.to_thread.run_sync(self._backlog.why_gone, record, abandon_on_cancel=True)
+            if gone is not None:
+                return gone
         failure = await self._send(record)
         self._is_down = failure is not None and failure.unreachable
         return failure

@@ -127,7 +127,7 @@ def test_a_flood_with_qos_0_costs_no_message_with_qos_1(tmp_path):
 
 def test_a_stream_that_never_pauses_does_not_put_off_the_new_connection(monkeypatch):
     """The packet ids would wrap, and a new message's acknowledgement would then count for a dropped one."""
-    bridge = MqttBridge(Broker("127.0.0.1", 1, None, "", "", "test"), ["a"], None, None, print)
+    bridge = MqttBridge(Broker("127.0.0.1", 1, None, "", "", "test"), ["a"], None, None, None, print)
     bridge._up.set()
     for mid in [*range(1, 1001), 1002]:
         bridge._connection.burst.count(mid)
