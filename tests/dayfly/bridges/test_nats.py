@@ -498,6 +498,25 @@ def test_no_message_is_lost_when_the_consumer_vanishes(node, servers, vanishes):
         assert "skipped" not in program.log.read_text()
 
 
+def test_a_message_that_awaits_its_redelivery_outlasts_the_consumer(node, servers):
+    async def take_and_die(connection):
+        other_bridge = await connection.jetstream().pull_subscribe_bind("home", STREAM)
+        await other_bridge.fetch(timeout=30)
+
+    servers.stream()
+    with bridge(node, servers.url, "--in", "--client-id", "home") as program:
+        program.wait_for("Ctrl-C")
+        program.process.send_signal(signal.SIGSTOP)
+        wait_until(lambda: not consumer(servers)["num_waiting"], "the bridge's pull has ended")
+        servers.publish("a", b"1")
+        servers.call(take_and_die)
+        servers.publish("a", b"2")
+        program.process.send_signal(signal.SIGCONT)
+        wait_until(lambda: "2" in texts(node), "the later message arrives")
+        servers.api(f"CONSUMER.DELETE.{STREAM}.home")
+        wait_until(lambda: texts(node) == ["1", "2"], "the earlier message arrives", 30)
+
+
 def publish_all(servers, payloads):
     async def publish(jetstream, rest):
         for text in rest:
