@@ -1,1 +1,1 @@
-"""New ids for records, new names for nodes, a machine's names, sorted sets of names, and common prefixes."""
+"""New ids for records, new names for nodes, a machine's names, shortened paths, sorted sets, prefixes."""

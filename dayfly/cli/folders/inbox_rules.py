@@ -5,11 +5,12 @@ from typing import NamedTuple
 
 from dayfly.cli.attributes import manifest_in
 from dayfly.cli.folders.inbox_state import Saved
-from dayfly.cli.folders.paths import ending_of, path_of
+from dayfly.cli.folders.paths import path_of
 from dayfly.client import FileView, ReceivedRecord
 from dayfly.client.files.download import local_name
 from node.inputs.names import NAME_BYTES_MAX, safe_name
 from node.names.new_id import make_id, new_id
+from node.names.shortened import ending_of
 from validator.series import name_in
 
 _HIDDEN = ".later/"

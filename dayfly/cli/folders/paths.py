@@ -9,7 +9,6 @@ A name is the path, letter for letter, with two exceptions that keep it a valid 
 Composed and decomposed letters stay as they are, because Linux tells them apart. A typed prefix finds both.
 """
 
-import hashlib
 import re
 import unicodedata
 from collections import Counter
@@ -17,39 +16,27 @@ from collections.abc import Iterable, Mapping
 
 from node.inputs.names import NAME_BYTES_MAX
 from node.names.prefixes import common_prefix
-from validator.size_and_time import ID_BYTES_MAX
+from node.names.shortened import fitted, name_for, tagged
 
 # The 260 characters that Windows allows have at most 780 bytes. The rest is room for a prefix.
 PATH_BYTES_MAX = 1000
 
 _WHOLE_PATH = "filename"
 _DIRECTION_MARKS = re.compile(r"[\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]")
-_ENDING = re.compile(r"(?<=.)(\.tar)?\.[A-Za-z0-9]{1,16}\Z")
 
 
 def portable_parts(entries: Iterable[str]) -> dict[str, str]:
     """Map the entries of one folder to the parts under which they travel. No two get the same."""
-    parts = {entry: _fitted(unmarked(entry) or entry, NAME_BYTES_MAX) for entry in entries}
+    parts = {entry: fitted(unmarked(entry) or entry, NAME_BYTES_MAX) for entry in entries}
     counts = Counter(parts.values())
     return {
-        entry: part if part == entry or counts[part] == 1 else _tagged(part, entry, NAME_BYTES_MAX)
+        entry: part if part == entry or counts[part] == 1 else tagged(part, entry, NAME_BYTES_MAX)
         for entry, part in parts.items()
     }
 
 
 def unmarked(path: str) -> str:
     return _DIRECTION_MARKS.sub("", path)
-
-
-def ending_of(name: str) -> str:
-    """Return the extension of a file name, such as `.txt` or `.tar.gz`, or ""."""
-    found = _ENDING.search(name)
-    return found[0] if found else ""
-
-
-def name_for(path: str) -> str:
-    """Return the name on the nodes for a path that begins with the prefix and has portable parts."""
-    return _fitted(path, ID_BYTES_MAX)
 
 
 def attributes_for(path: str) -> dict[str, str]:
@@ -79,15 +66,3 @@ def is_under(id: str, prefix: str) -> bool:
     """Whether `id` begins with `prefix`, however the letters of each are composed."""
     composed = unicodedata.normalize("NFC", id)
     return any(id.startswith(each) or composed.startswith(each) for each in spellings(prefix))
-
-
-def _fitted(text: str, bytes_max: int) -> str:
-    return text if len(text.encode(errors="replace")) <= bytes_max else _tagged(text, text, bytes_max)
-
-
-def _tagged(text: str, original: str, bytes_max: int) -> str:
-    """Put a hash of `original` before the ending of `text`, and cut the rest so that it fits."""
-    ending = ending_of(text)
-    tail = f"~{hashlib.sha256(original.encode(errors='replace')).hexdigest()[:16]}{ending}"
-    head = text.removesuffix(ending).encode(errors="replace")[: bytes_max - len(tail)]
-    return head.decode(errors="ignore") + tail

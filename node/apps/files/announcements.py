@@ -6,8 +6,7 @@ at it whenever about half of its remaining life has passed, and stores it again 
 
 The copy has the same `sent_ms`, so it never displaces a later index. The original is left to expire.
 
-An announcement is not renewed if no node that holds it runs in the hours before it expires, or if all its
-files have paths of more than 256 bytes.
+An announcement is not renewed if no node that holds it runs in the hours before it expires.
 """
 
 import math

@@ -22,6 +22,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
+from node.names.shortened import name_for
 from validator import Record
 from validator.folder_index import (
     INDEX_ENTRIES_MAX,
@@ -167,7 +168,7 @@ def announced_until(stored: StoredIndex, snapshot: Snapshot, ttl_ms: int) -> int
     A send that still runs repeats its announcement. So a file that comes more than the cluster's `ttl_ms`
     later is no part of it, and cannot keep the folder unfinished for ever.
     """
-    ends_ms = snapshot.ends_ms(stored.prefix + path for path in stored.index.coming)
+    ends_ms = snapshot.ends_ms(name_for(stored.prefix + path) for path in stored.index.coming)
     return min(ends_ms, stored.sent_ms + 2 * ttl_ms)
 
 

@@ -9,6 +9,7 @@ import trio
 from node.apps.files.folders import Snapshot, StoredIndex, Versions
 from node.apps.time_slices import TimeSlices
 from node.apps.values.values import Values
+from node.names.shortened import name_for
 from validator import Record
 
 # After this many ids, names or versions, other tasks get a turn.
@@ -50,8 +51,9 @@ def _fill(snapshot: Snapshot, lookups: Lookups, stored: StoredIndex) -> Iterator
             snapshot.records[id] = record
         yield
     listed = (snapshot.name(prefix, file) for file in index.files)
-    unsent = (prefix + path for path in chain(index.coming, index.left_out))
-    for name in chain(listed, unsent, stored.removed):
+    coming = (name_for(prefix + path) for path in index.coming)
+    left_out = (prefix + path for path in index.left_out)
+    for name in chain(listed, coming, left_out, stored.removed):
         if name not in snapshot.versions:
             yield from _add_versions(snapshot, lookups, name)
         yield

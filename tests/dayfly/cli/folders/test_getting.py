@@ -16,6 +16,7 @@ from dayfly.cli.main import cli
 from dayfly.client import Client, NodeUnreachable, exchange, transfer
 from dayfly.client.files import download
 from dayfly.client.files.folders import put_index, read_folder
+from node.names.shortened import name_for
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.folders.trees import read, write
 from tests.dayfly.commands import COMMAND, ENVIRONMENT
@@ -45,9 +46,13 @@ def test_an_announcement_lives_as_long_as_a_file_that_followed_it(node, tmp_path
     idle = put_index(client, "idle/", FolderIndex(origin="o", coming=["a"]), ttl="10s")
     broken = put_index(client, "broken/", FolderIndex(origin="o", coming=["a", "b"]), ttl="10s")
     put(node, "broken/a", b"a")
-    time.sleep(max(idle.expires_at, broken.expires_at) / 1000 - time.time() + 0.1)
-    assert run(node, "get", "broken/", "-o", tmp_path) == 1
-    assert "its first send has not finished" in capsys.readouterr().err
+    paths = [f"{'d' * 200}/{letter * 100}" for letter in "ab"]
+    long = put_index(client, "long/", FolderIndex(origin="o", coming=paths), ttl="10s")
+    put(node, name_for(f"long/{paths[0]}"), b"a")
+    time.sleep(max(each.expires_at for each in (idle, broken, long)) / 1000 - time.time() + 0.1)
+    for prefix in ("broken/", "long/"):
+        assert run(node, "get", prefix, "-o", tmp_path) == 1
+        assert "its first send has not finished" in capsys.readouterr().err
     assert read_folder(client, "idle/").unfinished == []
 
 

@@ -5,9 +5,10 @@ import os
 
 import pytest
 
-from dayfly.cli.folders.paths import attributes_for, name_for, path_of, portable_parts
+from dayfly.cli.folders.paths import attributes_for, path_of, portable_parts
 from dayfly.cli.folders.saving import id_parts, save_under
 from dayfly.client import Client, FileView
+from node.names.shortened import name_for
 
 
 def test_a_long_path_gets_a_valid_name_from_which_it_is_restored():
