@@ -1,6 +1,7 @@
 """A name whose value lies ahead of the clock holds up no other, and gets no false receipt."""
 
 import json
+import signal
 from contextlib import contextmanager
 from functools import partial
 
@@ -65,3 +66,26 @@ def test_a_refused_name_holds_up_no_later_batch(tmp_path, monkeypatch):
         c.add()
         c.wait_linked()
         assert len(Client(*(n.url for n in c.nodes)).post_many(["shut"] * 5, ids=ids, attributes=SERIES)) == 5
+
+
+def test_a_node_that_keeps_a_value_ahead_does_not_confirm_the_retraction_of_its_name(tmp_path):
+    with after_a_clock_was_ahead(tmp_path, HOUR_S) as c:
+        c.add()
+        c.wait_linked()
+        origin, peer = c.nodes
+        assert origin.ask("PUT", f"/v1/series/{NAME}?wait=all&timeout=0.5", "shut").status == 202
+        assert peer.ask("DELETE", "/v1/series/home/other?wait=all&timeout=20").status == 200
+        assert peer.ask("DELETE", f"/v1/series/{NAME}?wait=all&timeout=2").status == 202
+        assert origin.ask("GET", f"/v1/series/{NAME}").status == 200
+        for node in (origin, peer):
+            assert node.ask("DELETE", f"/v1/series/{NAME}?wait=all&timeout=20").status == 200
+            assert origin.ask("GET", f"/v1/series/{NAME}").status == 404
+
+
+def test_a_withheld_receipt_does_not_fail_the_stop_of_a_node_without_a_disk(tmp_path):
+    with after_a_clock_was_ahead(tmp_path, HOUR_S) as c:
+        peer = c.add()
+        c.wait_linked()
+        assert peer.ask("DELETE", f"/v1/series/{NAME}").status == 200
+        peer.signal(signal.SIGTERM)
+        assert peer.process.wait(30) == 0
