@@ -7,7 +7,7 @@ from itertools import permutations
 
 import trio
 
-from tests.processes import NodeProcess, cluster, free_port
+from tests.processes import NodeProcess, cluster, free_port, wait_until
 from tests.relay import Relay
 
 
@@ -74,3 +74,19 @@ def cuttable_cluster(count, *options):
             c.nodes.append(NodeProcess(arguments, port, prepare=partial(_dial_through, ports)).start())
         c.wait_linked()
         yield Partitions(c.nodes, cables)
+
+
+def hub(c, server, **homes):
+    """Start a server and homes. As behind NAT, a home does not listen at the address that the server sees."""
+    address = f"127.0.0.1:{free_port()}"
+    c.add("--name", "server", "--peer", address, *server, multicast=False).wait_ready()
+    for name, options in homes.items():
+        hidden = f"127.0.0.2:{free_port()}"
+        c.add("--name", name, "--peer", hidden, "--join", address, *options, multicast=False)
+    for node in c.nodes:
+        node.wait_ready()
+        wait_until(
+            lambda n=node: sum(bool(p["name"]) for p in n.get("/v1/peers")["peers"]) == len(homes), "met"
+        )
+    assert [len(node.peers) for node in c.nodes] == [len(homes)] + [1] * len(homes)
+    return c.nodes

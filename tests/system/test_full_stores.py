@@ -10,6 +10,7 @@ from dayfly.cli.doctor.contents import content_findings
 from dayfly.cli.doctor.node_state import NodeState
 from tests.dayfly.commands import ENVIRONMENT, Result, dayfly
 from tests.forked import run_forked
+from tests.partitions import hub
 from tests.processes import ROOT, cluster, free_port, wait_until
 
 
@@ -74,6 +75,21 @@ def test_a_small_node_is_named_by_the_others_and_warns_its_readers():
         reported = pi.ask("PUT", "/v1/series/jobs/a?in=1h&back=back&wait=all", "late")
         assert (reported.status, reported.json()["reach"]["ok"]) == (201, 2)
         assert pi.ask("PUT", "/v1/series/jobs/new?in=1h&back=back", "late").status == 507
+
+
+@pytest.mark.heavy
+def test_a_node_behind_a_full_one_warns_its_readers():
+    with cluster() as nodes:
+        _, near, far = hub(nodes, ("--records-max", "50"), near=(), far=())
+        assert near.ask("PUT", "/v1/series/home/door?wait=all", "closed").status == 201
+        assert "warning" not in far.ask("GET", "/v1/series/home/door").headers
+        flood(near, 100)
+        near.ask("PUT", "/v1/series/home/door", "open")
+        wait_until(lambda: "dayfly-incomplete" in far.ask("GET", "/v1/records").headers, "it warns", 20)
+        stale = dayfly("get", "home/door", "--node", far.url)
+        assert ("closed" in stale.out, "only through a full node" in stale.err) == (True, True)
+        near.kill()
+        wait_until(lambda: "warning" not in far.ask("GET", "/v1/records").headers, "nobody is behind it")
 
 
 @pytest.mark.heavy

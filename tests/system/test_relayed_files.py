@@ -14,26 +14,11 @@ from cluster.files.routes import SETTLE_S
 from tests.clips import clip, needs_ffmpeg
 from tests.dayfly.commands import Result, dayfly
 from tests.files import MIB, copy_on, noise, put, wait_state
-from tests.processes import Cluster, NodeProcess, cluster, free_port, wait_until
+from tests.partitions import hub
+from tests.processes import NodeProcess, cluster, free_port, wait_until
 from tests.videos import Gate, job_events, wait_video
 
 CLAIM_GRACE_S = 8.0
-
-
-def hub(c: Cluster, server: tuple[str, ...], **homes: tuple[str, ...]) -> list[NodeProcess]:
-    """Start a server and homes. As behind NAT, a home does not listen at the address that the server sees."""
-    address = f"127.0.0.1:{free_port()}"
-    c.add("--name", "server", "--peer", address, *server, multicast=False).wait_ready()
-    for name, options in homes.items():
-        hidden = f"127.0.0.2:{free_port()}"
-        c.add("--name", name, "--peer", hidden, "--join", address, *options, multicast=False)
-    for node in c.nodes:
-        node.wait_ready()
-        wait_until(
-            lambda n=node: sum(bool(p["name"]) for p in n.get("/v1/peers")["peers"]) == len(homes), "met"
-        )
-    assert [len(node.peers) for node in c.nodes] == [len(homes)] + [1] * len(homes)
-    return c.nodes
 
 
 def keeping(folder: Path) -> tuple[str, ...]:
