@@ -99,11 +99,13 @@ class Snapshot:
         records: the living records, by the id of an entry.
         retracted_ms: the time stamps of tombstones, by id.
         versions: by name, for the names that have any.
+        ended: the names that have only superseded versions, because the latest is gone.
     """
 
     records: dict[str, Record] = field(default_factory=dict[str, Record])
     retracted_ms: dict[str, int] = field(default_factory=dict[str, int])
     versions: dict[str, Versions] = field(default_factory=dict[str, Versions])
+    ended: set[str] = field(default_factory=set[str])
 
     def name(self, prefix: str, file: IndexedFile) -> str:
         """Return the name of an entry: that of its record, or else its path."""
@@ -294,8 +296,11 @@ class Resolver:
                 self._view.missing.append(path)
                 self._view.named.append(name)
             return
+        if newest is None and name in snapshot.ended:
+            self._view.missing.append(path)
+            self._view.named.append(name)
         if newest is None or not is_inside(newest.id, self._prefix):
-            return  # It was deleted.
+            return  # It was deleted, or has ended.
         manifest = manifest_of(newest)
         if manifest is None:
             return  # A text has taken the name.

@@ -63,5 +63,7 @@ def _add_versions(snapshot: Snapshot, lookups: Lookups, name: str) -> Iterator[N
     for version in chain.from_iterable(lookups.values.history_slices(name)):
         if name not in snapshot.versions:
             snapshot.versions[name] = Versions(lookups.values.newest(name), version.time_stamp)
+            if lookups.values.has_ended(version):
+                snapshot.ended.add(name)
         snapshot.versions[name].add(version, lookups.ends_at(version))
         yield

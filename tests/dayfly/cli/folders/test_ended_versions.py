@@ -55,6 +55,16 @@ def test_only_an_exact_job_encodes_it(node, name):
     assert node.ask("POST", "/v1/jobs?exact=1", body).status in (202, 415)  # It is no video.
 
 
+def test_a_sent_folder_is_not_complete_without_it_until_it_is_sent_again(node, site, tmp_path):
+    def run(*arguments):
+        return dayfly(*arguments, "--node", node.url, cwd=tmp_path)
+
+    got = run("get", "site/", "-o", "copy")
+    assert (got.code, "site/a: it has expired" in got.err) == (1, True)
+    assert (run("send", site).code, run("get", "site/", "-o", "copy").code) == (0, 0)
+    assert (tmp_path / "copy/a").read_text() == "a"
+
+
 def test_an_upload_of_its_bytes_under_its_id_brings_the_name_back(node):
     assert node.ask("PUT", "/v1/files/by-put", b"1").status == 200
     assert dayfly("send", "-", "--id", "by-send", "--node", node.url, stdin=b"1").code == 0
