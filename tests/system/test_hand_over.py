@@ -49,6 +49,23 @@ def test_the_stop_waits_until_the_peer_has_all_records(pair):
     assert WAITS in node.log.read_text()
 
 
+@pytest.mark.parametrize(
+    "pair",
+    [{"cluster.membership.peers.LOCAL_RTT_S_MAX": 0.0, "node.replication.hand_over.STALL_S": 0.0}],
+    ids=["every-link-is-slow"],
+    indirect=True,
+)
+def test_the_stop_waits_for_records_that_a_slow_link_has_buffered(pair):
+    node, peer, _ = pair
+    peer.signal(signal.SIGSTOP)  # The relay acknowledges the bytes all the same.
+    post(node, 5)
+    node.signal(signal.SIGTERM)
+    node.wait_logged(WAITS)
+    peer.signal(signal.SIGCONT)
+    assert exit_code(node) == 0
+    assert peer.records == 5
+
+
 def test_a_second_signal_ends_the_wait_as_a_failure(pair):
     node, _, relay = pair
     relay.bytes_per_s = 125_000
