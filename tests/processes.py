@@ -11,6 +11,7 @@ import fcntl
 import http.client
 import json
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -140,8 +141,17 @@ def _log_file() -> Path:
         return Path(file.name)
 
 
-def _loosening(arguments: list[str]) -> list[str]:
+def _release_of(code: Path) -> tuple[int, int]:
+    """Return the major and minor version of a checkout or of an unpacked wheel."""
+    packages = code if (code / "pyproject.toml").exists() else code / "dayfly"
+    ((major, minor),) = re.findall(r'VERSION = "(\d+)\.(\d+)', (packages / "node/version.py").read_text())
+    return int(major), int(minor)
+
+
+def _loosening(arguments: list[str], code: Path) -> list[str]:
     """Return the flags with which a key guards only the links, and tokens guard only the client port."""
+    if _release_of(code) < (0, 16):  # These releases are that open by default, and lack the flags.
+        return []
     flags = {argument.partition("=")[0] for argument in map(str, arguments)}
     if flags & {"--config", "--open"}:
         return []
@@ -204,7 +214,7 @@ class NodeProcess:
     @property
     def all_arguments(self) -> list[str]:
         """What follows `dayfly up`."""
-        return [*self.arguments, *([] if self.exact or self.code != ROOT else _loosening(self.arguments))]
+        return [*self.arguments, *([] if self.exact else _loosening(self.arguments, self.code))]
 
     def start(self) -> Self:
         """Start the process, but do not wait until it is ready."""
