@@ -165,6 +165,18 @@ def test_a_login_wins_over_a_demo_on_the_port_of_a_private_set_up(tmp_path, monk
     assert default_node.has_other_node()  # A demo asks this before it starts.
 
 
+def test_a_command_names_the_login_if_the_node_of_a_key_is_down(monkeypatch, capsys):
+    write_logins([Login("https://desk:8080", "token")])
+    monkeypatch.setenv("DAYFLY_KEY_FILE", "cluster.key")
+    failed = run("post", "a")
+    assert failed.exit_code == 3
+    assert "--node https://desk:8080" in failed.stderr
+    with impostor(lambda _: b'{"cluster": "home"}') as (url, _):
+        monkeypatch.setattr(default_node, "NODE_DEFAULT", url)
+        assert default_node.usual_node() == url
+    assert capsys.readouterr().err == ""
+
+
 def test_a_token_that_may_only_post_logs_in(tmp_path, monkeypatch):
     made = run("token", "hash", "backup", "--post", "backups/")
     (tokens := tmp_path / "tokens").write_text(made.stdout)
