@@ -1,5 +1,6 @@
 """The certificate that a set-up makes for its client port (docs/reference/setup.md says why)."""
 
+import warnings
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address, ip_network
@@ -124,9 +125,12 @@ def issuer_expiry(pem: bytes) -> Expiry | None:
     Nor does the rest of the chain, which may hold an expired cross-signature that clients ignore.
     """
     try:
-        first, *chain = x509.load_pem_x509_certificates(pem)
+        with warnings.catch_warnings(action="ignore"):  # Some public roots have the serial number 0.
+            first, *chain = x509.load_pem_x509_certificates(pem)
         own = expiry_of(first)
-        issuers = [each for each in chain if each.subject == first.issuer and each.subject != each.issuer]
+        issuers = [each for each in chain if each.subject == first.issuer]
+        if any(each.subject == each.issuer for each in issuers):
+            return None
         end_ms = max((expiry_of(each).end_ms for each in issuers), default=own.end_ms)
     except MALFORMED:
         return None

@@ -1,5 +1,6 @@
 """The warning of an intermediate certificate that ends before the node's own."""
 
+import ssl
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from http.client import HTTPSConnection
@@ -19,13 +20,13 @@ KEY = ec.generate_private_key(ec.SECP256R1())
 NOW = datetime.now(UTC)
 
 
-def pem(subject, issuer, days_left):
+def pem(subject, issuer, days_left, serial=None):
     certificate = (
         x509.CertificateBuilder()
         .subject_name(x509.Name.from_rfc4514_string(f"CN={subject}"))
         .issuer_name(x509.Name.from_rfc4514_string(f"CN={issuer}"))
         .public_key(KEY.public_key())
-        .serial_number(x509.random_serial_number())
+        .serial_number(serial or x509.random_serial_number())
         .not_valid_before(NOW - timedelta(days=100))
         .not_valid_after(NOW + timedelta(days=days_left))
         .sign(KEY, hashes.SHA256())
@@ -44,13 +45,23 @@ LEAF = pem("localhost", "office", 200)  # Its warning takes 30 days.
         ([("office", "root", -1), ("office", "root", 300)], None),
         ([("office", "root", 300), ("root", "old root", -1)], None),
         ([("office", "office", -1)], None),
+        ([("office", "old root", -1), ("office", "office", 300)], None),
         ([], None),
     ],
-    ids=["earlier", "later", "renewed", "cross-signed root", "root", "no chain"],
+    ids=["earlier", "later", "renewed", "cross-signed root", "root", "both forms of a root", "no chain"],
 )
 def test_only_an_issuer_that_clients_need_counts(chain, days):
     expiry = issuer_expiry(LEAF + b"".join(pem(*each) for each in chain))
     assert (expiry and tuple(round((ms / 1000 - NOW.timestamp()) / 86_400) for ms in expiry[:2])) == days
+
+
+def test_a_root_with_the_serial_number_0_is_read_silently(recwarn):
+    der = ssl.PEM_cert_to_DER_cert(pem("root", "root", 300, serial=1).decode())
+    version = bytes.fromhex("a003020102")  # The serial number follows it.
+    assert version + b"\2\1\1" in der
+    root = ssl.DER_cert_to_PEM_cert(der.replace(version + b"\2\1\1", version + b"\2\1\0"))
+    assert issuer_expiry(LEAF + pem("office", "root", 50) + root.encode())
+    assert not recwarn.list
 
 
 def test_a_node_warns_of_its_intermediate_until_the_chain_is_renewed(tmp_path, monkeypatch):
