@@ -6,16 +6,11 @@ import warnings
 from contextlib import suppress
 from datetime import datetime
 from importlib.resources import files
-from itertools import islice
-from pathlib import Path
 from zoneinfo import ZoneInfo
 
 from dayfly.client.request import BadOption
 
 _HALF_YEAR_S = 182 * 86_400
-
-_CGROUPS = Path("/proc/self/cgroup")
-_LOCALTIME = Path("/etc/localtime")
 
 
 def local_zone() -> str:
@@ -34,7 +29,7 @@ def local_zone() -> str:
     raise BadOption(f"{whose} has no known name; give one, as in --tz Europe/Berlin")
 
 
-def zone_warning(name: str, cron: str, now_ms: int) -> str:
+def zone_warning(name: str, now_ms: int) -> str:
     """Return why the job may not be started by the zone that `local_zone` has named, or an empty text."""
     cron_zone = os.environ.get("CRON_TZ")
     if cron_zone and cron_zone != name:
@@ -51,38 +46,7 @@ def zone_warning(name: str, cron: str, now_ms: int) -> str:
                 f"the schedule is read in {name}, but this machine's clock goes by {own:%Z (%z)};"
                 " name its zone, as in --tz Europe/Berlin"
             )
-        if _debian_cron_differs(cron, zone, time_s):
-            return (
-                f"the schedule is read in {name}, but Debian's cron ignores TZ, and starts jobs by the"
-                " system's zone; add --tz with the zone that timedatectl shows"
-            )
     return ""
-
-
-def _debian_cron_differs(cron: str, zone: ZoneInfo, time_s: float) -> bool:
-    """Return whether this job is one of Debian's cron, and starts at other times than `cron` has in `zone`.
-
-    Only the system's own service counts: in a container, the daemon itself may have the same TZ.
-    """
-    try:
-        if "TZ" not in os.environ or b"/cron.service\n" not in _CGROUPS.read_bytes():
-            return False
-        with _LOCALTIME.open("rb") as file:
-            system = ZoneInfo.from_file(file)
-    except (OSError, ValueError):
-        return False
-    from cronsim import CronSim, CronSimError  # slow import
-
-    if cron.startswith("@"):  # All but one of the macros begin at midnight.
-        cron = "0 * * * *" if cron.lower() == "@hourly" else "0 0 * * *"
-    try:
-        expected, started = (
-            [match.timestamp() for match in islice(CronSim(cron, datetime.fromtimestamp(time_s, each)), 2)]
-            for each in (zone, system)
-        )
-    except CronSimError:
-        return False
-    return expected != started
 
 
 def _packaged_zone(name: str) -> ZoneInfo:

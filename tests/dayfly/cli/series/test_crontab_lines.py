@@ -85,30 +85,6 @@ def test_a_zone_that_agrees_with_the_clock_is_not(node, mount_zone):
     assert "--tz" not in Client(node.url).expect("z/m", cron="30 4 * * *").warning
 
 
-@pytest.mark.parametrize(
-    ("group", "system", "cron", "is_warned"),
-    [
-        ("/system.slice/cron.service", "Europe/Berlin", "30 4 * * *", True),
-        ("/system.slice/cron.service", "Europe/London", "@daily", True),
-        ("/system.slice/cron.service", "Atlantic/Reykjavik", "30 4 * * *", False),
-        ("/system.slice/cron.service", "Europe/Berlin", "*/5 * * * *", False),
-        ("/system.slice/cron.service", "Asia/Kolkata", "@hourly", True),
-        ("/system.slice/crond.service", "Europe/Berlin", "30 4 * * *", False),
-        ("/", "Europe/Berlin", "30 4 * * *", False),  # a container
-    ],
-)
-def test_tz_in_a_debian_crontab_is_warned_of_if_it_moves_the_schedule(
-    node, mount_zone, monkeypatch, tmp_path, group, system, cron, is_warned
-):
-    mount_zone("Etc/UTC")
-    (tmp_path / "cgroup").write_text(f"0::{group}\n")
-    (tmp_path / "localtime").write_bytes(files("tzdata.zoneinfo").joinpath(system).read_bytes())
-    monkeypatch.setattr("dayfly.client.zone._CGROUPS", tmp_path / "cgroup")
-    monkeypatch.setattr("dayfly.client.zone._LOCALTIME", tmp_path / "localtime")
-    assert ("--tz" in Client(node.url).expect("z/d", cron=cron).warning) == is_warned
-    assert "--tz" not in Client(node.url).expect("z/d", cron=cron, tz=system).warning
-
-
 def test_a_check_that_has_only_started_is_listed_without_a_last_report(node):
     assert node.ask("POST", "/v1/ping/new/job/start?create=1").status == 201
     shown = on_terminal("list", "--waiting", "--prefix", "new/", "--node", node.url)
