@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from api.openapi.declare import JSON
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.folders.inboxes import inbox, put  # noqa: F401 - a fixture
 from tests.dayfly.commands import dayfly
@@ -31,6 +32,9 @@ def node(site):
             put(node, name, data)
         for name in ("by-put", "by-send"):
             put(node, name, b"1")
+        assert node.ask("PUT", "/v1/records/text", b"on").status == 201
+        assert node.ask("PUT", "/v1/series/text?ttl=10s", b"off").status == 201
+        assert node.ask("PUT", "/v1/records/text", b"on").status == 200
         for name in ENDED:
             assert node.ask("PUT", f"/v1/files/{name}?version=1&ttl=10s", b"brief").status == 201
         paths = [f"/v1/files/{name}?spread" for name in ENDED]
@@ -53,6 +57,22 @@ def test_only_an_exact_job_encodes_it(node, name):
     body = json.dumps({"file_path": name}).encode()
     assert node.ask("POST", "/v1/jobs", body).status == 404
     assert node.ask("POST", "/v1/jobs?exact=1", body).status in (202, 415)  # It is no video.
+
+
+def test_a_job_encodes_it_by_an_id_that_is_not_the_name(node):
+    listed = json.loads(node.ask("GET", "/v1/records?name=w/second").body)["records"]
+    (id,) = {record["id"] for record in listed} - {"w/second"}
+    assert node.ask("POST", "/v1/jobs", json.dumps({"file_path": id}).encode()).status in (202, 415)
+
+
+def test_a_repeated_text_is_no_success_while_its_name_has_no_value(node):
+    def run(*arguments):
+        return dayfly(*arguments, "--node", node.url)
+
+    posted = run("post", "--id", "text", "on")
+    assert (posted.code, "dayfly set" in posted.err) == (1, True)
+    assert node.ask("POST", "/v1/records", b'{"id":"text","raw":"on"}', content_type=JSON).status == 409
+    assert (run("set", "text", "on").code, run("post", "--id", "text", "on").code) == (0, 0)
 
 
 def test_a_sent_folder_is_not_complete_without_it_until_it_is_sent_again(node, site, tmp_path):
