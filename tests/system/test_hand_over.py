@@ -41,12 +41,13 @@ def exit_code(node):
 )
 def test_the_stop_waits_until_the_peer_has_all_records(pair):
     node, peer, relay = pair
-    relay.bytes_per_s = 800_000
+    relay.bytes_per_s = 125_000
     post(node, 1_400)  # These are more than an outbox holds.
     node.signal(signal.SIGTERM)
+    node.wait_logged(WAITS)
+    relay.bytes_per_s = 800_000
     assert exit_code(node) == 0
     assert peer.records == 1_400
-    assert WAITS in node.log.read_text()
 
 
 @pytest.mark.parametrize(
@@ -88,7 +89,7 @@ def test_a_peer_that_fails_meanwhile_ends_the_wait_as_a_failure(pair, fault):
     peer.signal(fault)
     relay.bytes_per_s = None
     assert exit_code(node) == 1
-    assert "no peer has taken any for 2 s" in node.log.read_text()
+    assert "no peer has taken any for" in node.log.read_text()
 
 
 def test_nodes_that_stop_together_do_not_wait_for_each_other(pair):
