@@ -101,3 +101,16 @@ async def test_only_values_spares_a_scheduled_message_that_has_not_arrived():
         assert here.node.tombstone(floor_id(NAME, "w/k")) is not None
         there.node.admission.admit(list(map(wire, here.node.page(b"", 100))), PEER, there.node.wall_ms())
         assert there.node.plans.get("w/k").raw == "later"
+
+
+@pytest.mark.parametrize(
+    ("floor_s", "value_s", "is_withheld"), [(30, 31, False), (0, 30, True), (-9, 0, False)]
+)
+async def test_a_value_just_after_the_floor_of_a_fast_clock_withholds_no_receipt(
+    floor_s, value_s, is_withheld
+):
+    async with live() as it:
+        node, now_ms = it.node, it.node.wall_ms()
+        floor = node.admission.retract(floor_id(NAME, "w/k"), None, now_ms + floor_s * 1_000).record
+        arrive(node, "w/next", "k", now_ms + value_s * 1_000)
+        assert node.withholds_receipt(floor.digest) is is_withheld
