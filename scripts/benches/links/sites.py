@@ -104,4 +104,4 @@ class Sites:
 
 
 def notices(node: HostNode) -> list[str]:
-    return [record["raw"] for record in node.get("/v1/records?prefix=nodes/")["records"]]
+    return [record["raw"] for record in node.get("/v1/records?prefix=nodes/&partial=1")["records"]]
