@@ -22,6 +22,8 @@ from node.schema.records import RecordPage
 _DELAY_MS: Final = 1_000
 # A frozen node holds up a try for this long.
 _ANSWER_S: Final = 5
+# One listing answers for so many records of an outage. Its answer ages while they are sent.
+_AHEAD_MAX: Final = 100
 
 _T = TypeVar("_T")
 
@@ -54,6 +56,15 @@ class WaitingRecords:
             elif record.expires_at <= self._last_try_ms and held.get(record.id) != record.expires_at:
                 gone.append((record, "it has expired meanwhile"))
         return gone
+
+    def held_after(self, record: ReceivedRecord) -> set[str] | None:
+        """Return the digests of the next living records, or None if no node can list them."""
+        query = {"since": record.cursor, "prefix": self._prefix, "limit": _AHEAD_MAX}
+        try:
+            page = self._get(with_query("/v1/records", query), RecordPage)
+        except (NodeRefused, NodeUnreachable):
+            return None
+        return None if page.reset else {each.digest for each in page.records}
 
     def _ask_about(
         self, batch: Sequence[ReceivedRecord], waited: Sequence[ReceivedRecord]
@@ -90,23 +101,33 @@ class OutageBacklog:
     """Finds the records that were retracted while their receiver was unreachable.
 
     Ask only about records that have waited for an outage, because each question transfers the text again.
+
+    Args:
+        prefix: that of the feed, if its records are sent in order. One request then answers for many.
     """
 
-    def __init__(self, client: Client, wall_ms: Callable[[], int]) -> None:
+    def __init__(self, client: Client, wall_ms: Callable[[], int], prefix: str | None = None) -> None:
         self._wall_ms = wall_ms
-        self._waiting = WaitingRecords(client, "", wall_ms)
+        self._waiting = WaitingRecords(client, prefix or "", wall_ms)
         self._outage_end_ms = 0
+        self._is_in_order = prefix is not None
+        self._held: set[str] | None = None  # It is None while each record needs its own question.
 
     def has_waited(self, record: ReceivedRecord, *, was_down: bool) -> bool:
         """Call this before each try. `was_down` tells of an outage since the previous try began."""
         if was_down:
             self._outage_end_ms = max(self._outage_end_ms, self._wall_ms(), record.time_stamp)
+            self._held = set() if self._is_in_order else None
         return record.time_stamp <= self._outage_end_ms and not isinstance(record, Retraction)
 
     def why_gone(self, record: ReceivedRecord) -> Unsendable | None:
         """Ask a node about a record. Return None if it is still to be sent."""
+        if self._held and record.digest in self._held:
+            return None
         for _, reason in self._waiting.gone([record], [record], is_retry=True):
             return Unsendable(reason)
+        if self._held is not None and record.cursor:
+            self._held = self._waiting.held_after(record)
         return None
 
 
