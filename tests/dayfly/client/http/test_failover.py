@@ -271,7 +271,8 @@ def test_records_from_a_node_that_is_behind_come_with_a_warning(status, method, 
         client.transport.warn = warned.append
         with suppress(NodeRefused), client.ask(method, path):
             pass
-        assert ["is behind, so its answer may be outdated" in each for each in warned] == [True] * warnings
+        text = "is behind, so its answer may be outdated; see dayfly doctor"
+        assert [text in each for each in warned] == [True] * warnings
 
 
 @pytest.mark.parametrize(("second_word", "asked", "warnings"), [("ok", 1, 0), ("behind", 0, 1)])
