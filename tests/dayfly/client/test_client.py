@@ -372,7 +372,7 @@ def test_with_a_secret_a_bare_address_means_https_except_on_loopback(written, ur
 def test_https_at_a_plain_port_says_what_to_write(node: NodeProcess) -> None:
     """The message is not the name of an OpenSSL error."""
     url = node.url.replace("http:", "https:")
-    with pytest.raises(NodeUnreachable, match=f"^{url} does not answer in HTTPS; .* write http://"):
+    with pytest.raises(NodeUnreachable, match=f"^{url} does not answer in HTTPS; .* write {node.url}, "):
         Client(url).post("x")
 
 
