@@ -6,7 +6,7 @@ import pytest
 
 from node.settings import values
 from node.settings.config import load
-from node.settings.sources import ConfigError, check_moved_store, gather, read_setting
+from node.settings.sources import ConfigError, check_moved_key, check_moved_store, gather, read_setting
 from node.settings.table import SETTINGS
 from storage.data_dir import JOURNAL_NAME
 
@@ -57,3 +57,18 @@ def test_a_store_under_the_current_folder_is_not_left_behind(tmp_path, monkeypat
     old.rename(new)
     monkeypatch.chdir(FILE.parent)
     check_moved_store(gather({}, {}, Path(FILE.name)))
+
+
+def test_a_key_under_the_current_folder_is_named(tmp_path):
+    """The advice for a missing file is to make a new key, which would part the node from its cluster."""
+    FILE.write_text('key_file = "cluster.key"')
+    old, new = tmp_path / "cluster.key", tmp_path / "settings/cluster.key"
+    check_moved_key(gather({}, {}, FILE))
+    old.touch()
+    with pytest.raises(ConfigError) as refused:
+        check_moved_key(gather({}, {}, FILE))
+    assert str(old) in str(refused.value)
+    assert str(new) in str(refused.value)
+    check_moved_key(gather({"key_file": ["cluster.key"]}, {}, FILE))
+    new.touch()
+    check_moved_key(gather({}, {}, FILE))
