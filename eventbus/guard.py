@@ -7,7 +7,6 @@ store. So a failure is never forgotten, even if the part's task runs again.
 from collections import Counter
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager
-from typing import TypeVar
 
 import trio
 
@@ -17,7 +16,6 @@ from eventbus.log import Logger
 RESTART_FIRST_S = 1.0
 RESTART_LONGEST_S = 60.0
 
-_Result = TypeVar("_Result")
 
 _log = Logger("dayfly.node")
 
@@ -44,7 +42,7 @@ class Guard:
         except Exception as error:
             self.note_failure(part, error)
 
-    async def restarting(self, part: str, task: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def restarting[Result](self, part: str, task: Callable[[], Awaitable[Result]]) -> Result:
         """Run a task, and run it again after each exception. Return its result."""
         pause_s = RESTART_FIRST_S
         while True:

@@ -21,7 +21,7 @@ def in_debian_package() -> bool:
 def _read_mark() -> str:
     try:
         return Path(sys.prefix, MARK).read_text(encoding="ascii").strip()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

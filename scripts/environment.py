@@ -115,7 +115,7 @@ def _usable_version() -> str | None:
     code = "import sys, pip; print(*sys.version_info[:3], sep='.')"
     try:
         ran = subprocess.run([PYTHON, "-I", "-c", code], capture_output=True, text=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return None
     version = ran.stdout.strip()
     numbers = tuple(map(int, version.split(".")))
@@ -126,7 +126,7 @@ def _usable_version() -> str | None:
 
 
 @contextmanager
-def _alone() -> Generator[None, None, None]:
+def _alone() -> Generator[None]:
     """Hold the installation lock, which the kernel releases if we are killed."""
     with LOCKS["runtime"].open() as file:
         with suppress(OSError):  # this file system has no locks

@@ -148,7 +148,7 @@ class Index:
         _check_range(begin, end, self._len)
         return (self._total(end) - self._total(begin)) & SUM_MASK
 
-    def window(self, lower: bytes, upper: bytes) -> "IndexWindow":
+    def window(self, lower: bytes, upper: bytes) -> IndexWindow:
         """Return a view of the keys in [lower, upper)."""
         begin = self.rank(lower)
         return IndexWindow(self, begin, max(begin, self.rank(upper)))

@@ -29,7 +29,7 @@ def read_peers(path: Path) -> list[str]:
         if len(data) > PEER_FILE_BYTES_MAX:
             return []
         peers = msgspec.json.decode(data, type=_PeerFile).peers
-    except (OSError, ValueError, RecursionError):  # msgspec's decode errors are ValueErrors
+    except OSError, ValueError, RecursionError:  # msgspec's decode errors are ValueErrors
         return []
     return _presentable(peers)  # some of these may not be valid addresses
 

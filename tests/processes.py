@@ -413,7 +413,7 @@ def _has_peers(node: NodeProcess, count: int) -> bool:
 
 
 @contextlib.contextmanager
-def cluster(*options: str) -> Generator[Cluster, None, None]:
+def cluster(*options: str) -> Generator[Cluster]:
     """Make a cluster and kill its nodes when the block ends. All nodes get `options`."""
     made = Cluster(*options)
     try:

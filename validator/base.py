@@ -91,7 +91,7 @@ class ValidatorChain:
         self,
         validators: Sequence[Validator],
         sign: Signer = cannot_sign,
-        after_signing: "ValidatorChain | None" = None,
+        after_signing: ValidatorChain | None = None,
     ) -> None:
         self.sign = sign
         self.after_signing = after_signing or self

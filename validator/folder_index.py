@@ -5,7 +5,7 @@ Paths are relative to the folder's prefix. The field names are a wire and disk f
 
 import re
 from collections.abc import Iterable
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 import msgspec
 from msgspec import Meta
@@ -31,8 +31,6 @@ TimeMs = Annotated[int, Meta(ge=-(9 * 10**12), le=9 * 10**12)]
 _BAD_PATH: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]|(?:\A|/)\.{0,2}(?:/|\Z)")
 
 _TOO_MANY: Final = f"it may have {INDEX_ENTRIES_MAX:,} entries and {INDEX_BYTES_MAX:,} bytes at most"
-
-_T = TypeVar("_T")
 
 
 class BadIndex(ValueError):
@@ -120,7 +118,7 @@ def parse_index(data: bytes, prefix: str) -> FolderIndex:
     return index
 
 
-def decode_limited(data: bytes, type: type[_T]) -> _T:
+def decode_limited[T](data: bytes, type: type[T]) -> T:
     """Decode JSON within the limits. Counting commas spares millions of objects. Raises BadIndex."""
     if len(data) > INDEX_BYTES_MAX or data.count(b",") > 10 * INDEX_ENTRIES_MAX - 10:
         raise BadIndex(_TOO_MANY)

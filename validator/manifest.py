@@ -109,7 +109,7 @@ def parse_manifest(text: str) -> Manifest | None:
         return None
     try:
         manifest = _decode(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     pages = 0 if manifest.chunks == 1 else -(-manifest.chunks // PAGE_CHUNKS)
     return manifest if len(manifest.pages) == pages else None

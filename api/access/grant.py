@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from enum import Enum
-from typing import Final, TypeVar
+from typing import Final
 
 from api.errors import Problem
 
@@ -17,8 +17,6 @@ Prefixes = tuple[str, ...]
 ALL: Final[Prefixes] = ("",)
 
 CHALLENGE: Final = 'Basic realm="dayfly", charset="UTF-8", Bearer realm="dayfly"'
-
-_Handler = TypeVar("_Handler", bound=Callable[..., object])
 
 
 def minimal(prefixes: Iterable[str]) -> Prefixes:
@@ -86,7 +84,7 @@ class Grant:
             if asked.startswith(own) or own.startswith(asked)
         )
 
-    def joined(self, other: "Grant") -> "Grant":
+    def joined(self, other: Grant) -> Grant:
         """Return this grant with the rights of `other` added."""
         return replace(
             self,
@@ -97,7 +95,7 @@ class Grant:
             unifiedpush=self.unifiedpush or other.unifiedpush,
         )
 
-    def for_push(self, topic: str) -> "Grant":
+    def for_push(self, topic: str) -> Grant:
         """Return the grant for one request that publishes to this topic of UnifiedPush."""
         if not self.unifiedpush or self.may_post(f"{topic}/"):
             return self
@@ -174,12 +172,12 @@ _UNDECLARED: Final = (Need.FLAGS,)
 _POST: Final = Need.POST  # looking up a member of an enum is slow
 
 
-def needs(first: Need, *others: Need) -> Callable[[_Handler], _Handler]:
+def needs[Handler: Callable[..., object]](first: Need, *others: Need) -> Callable[[Handler], Handler]:
     """Declare the right of a view, a WebSocket handler or a handler of the fast path; of several, one is
     enough. Put it directly below the route's decorator. For a `partial`, call `needs(...)(handler)`.
     """
 
-    def declare(handler: _Handler) -> _Handler:
+    def declare(handler: Handler) -> Handler:
         vars(handler)[_KEY] = (first, *others)
         return handler
 

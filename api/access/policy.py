@@ -8,7 +8,7 @@ topics, get an `Amendment`.
 from collections.abc import Callable, Iterable
 from enum import Enum
 from functools import lru_cache, partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from api.access.grant import Need, needs_of
 from api.access.origin import SAFE_METHODS
@@ -28,8 +28,6 @@ POLICIES_KEPT: Final = 4096
 KEPT_CHARS_MAX: Final = 200
 
 _KEY: Final = "dayfly_exemptions"
-
-_View = TypeVar("_View", bound=Callable[..., object])
 
 
 class Policy(NamedTuple):
@@ -74,10 +72,10 @@ class Exemption(Enum):
     PING = "every method but OPTIONS posts, with credentials from the request's URL or `Authorization`"
 
 
-def exempt(*exemptions: Exemption) -> Callable[[_View], _View]:
+def exempt[View: Callable[..., object]](*exemptions: Exemption) -> Callable[[View], View]:
     """Put this below `@needs`. For a path with a variable, it holds for all paths with the same prefix."""
 
-    def declare(view: _View) -> _View:
+    def declare(view: View) -> View:
         vars(view)[_KEY] = exemptions
         return view
 

@@ -63,7 +63,7 @@ class Span(NamedTuple):
     cutoff_ms: int
 
     @classmethod
-    def current(cls, node: Core) -> "Span":
+    def current(cls, node: Core) -> Span:
         now_ms = node.wall_ms()
         cutoff_ms = now_ms + min([0, *node.cluster.least_offsets_ms()]) - SETTLE_MS
         return cls(min(now_ms - node.config.ttl_ms + 1, cutoff_ms), cutoff_ms)
@@ -102,7 +102,7 @@ def read_checkpoint(text: str, secrets: Sequence[bytes], scope: bytes) -> Checkp
         data = urlsafe_b64decode(text + "==")
         body, mac = data[:-TAG_BYTES], data[-TAG_BYTES:]
         version, oldest_ms, cutoff_ms = _HEAD.unpack_from(body)
-    except (ValueError, struct.error):
+    except ValueError, struct.error:
         return None
     span = Span(oldest_ms, cutoff_ms)
     tags = tuple(body[at : at + TAG_BYTES] for at in range(_HEAD.size, len(body), TAG_BYTES))

@@ -47,14 +47,14 @@ class Hub(Protocol):
     """What all readers of a node share. `api.feeds.hub.Feeds` implements it."""
 
     closing: bool
-    due: dict["Reader", None]
+    due: dict[Reader, None]
     watches: WatchIndex
     send_budget: SendBudget
     fanout: Fanout
     checkpoints: Checkpoints
     statistics: FeedStatistics
 
-    def remove(self, reader: "Reader", cut_at: str | None) -> None: ...
+    def remove(self, reader: Reader, cut_at: str | None) -> None: ...
 
 
 class Reader:

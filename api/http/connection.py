@@ -342,7 +342,7 @@ class ClientConnection:
         while self._http.finished and drained <= self._limits.drain_bytes_max:
             try:
                 data = await self._transport.receive_some(RECEIVE_BYTES_MAX)  # no need to decrypt it
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 return
             if not data:
                 return
@@ -373,7 +373,7 @@ class ClientConnection:
         async with self._sending:
             try:
                 await self._transport.send_eof()
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 self._reading.cancel()
 
     async def _write(self, data: bytes) -> None:

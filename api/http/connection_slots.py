@@ -220,7 +220,7 @@ class PortSlots:
         may_stay = was_kept and address is not None
         return is_at(self._taken, self.slots_max) and (not may_stay or self._is_pool(address))
 
-    def make_room(self, address: str | None, may_yield: Callable[["ConnectionSlot"], bool]) -> str | None:
+    def make_room(self, address: str | None, may_yield: Callable[[ConnectionSlot], bool]) -> str | None:
         """Free a slot for `address` if it has none, and return what `full` then does.
 
         An address that has its share takes only from itself. That serves another address's pool, which would
@@ -249,8 +249,8 @@ class PortSlots:
     def _take(
         self,
         address: str | None,
-        would_help: Callable[["ConnectionSlot"], bool],
-        may_yield: Callable[["ConnectionSlot"], bool],
+        would_help: Callable[[ConnectionSlot], bool],
+        may_yield: Callable[[ConnectionSlot], bool],
     ) -> None:
         """Park the longest idle connections until `address` has room, or displace one that cannot be parked.
 
@@ -412,7 +412,7 @@ class ConnectionSlot:
             port.make_room(self._own, lambda idle: _is_spare(idle) or self._replaces(idle))
         return self._activate_if(port.admits(self._own))
 
-    def _replaces(self, idle: "ConnectionSlot") -> bool:
+    def _replaces(self, idle: ConnectionSlot) -> bool:
         """Return whether a connection in use yields to this new one of its address, which cannot wait.
 
         This serves a program that never closes its connections, whose request a refusal would surely fail.

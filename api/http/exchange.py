@@ -78,7 +78,7 @@ class Exchange(NamedTuple):
     count_cut: Callable[[], None]
 
     @classmethod
-    def of(cls, scope: HTTPScope | WebsocketScope) -> "Exchange":
+    def of(cls, scope: HTTPScope | WebsocketScope) -> Exchange:
         return cast("dict[str, Exchange]", scope["extensions"])[_EXTENSION]
 
 

@@ -34,7 +34,7 @@ class Reply(NamedTuple):
         return Response(self.body, self.status, self.headers)
 
     @classmethod
-    def refusing(cls, problem: Problem, path: str, ntfy_paths: Container[str] = ()) -> "Reply":
+    def refusing(cls, problem: Problem, path: str, ntfy_paths: Container[str] = ()) -> Reply:
         """Format an error as the clients of `path` expect it."""
         if isinstance(problem, SiteProblem):
             rendered = problem.render()

@@ -197,7 +197,7 @@ async def accept_clients(
             try:
                 while accepted.count < accepted_max:
                     accepted.accept_from(listener)
-            except (BlockingIOError, ConnectionError):
+            except BlockingIOError, ConnectionError:
                 pass
             except OSError as error:  # for example, too many files are open
                 if logged.allows(trio.current_time()):

@@ -1,7 +1,7 @@
 """`/v1/admin/`: reload, stop, invite and rekey. `api/access` admits only the administrator's token."""
 
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 from quart import Blueprint, Response, request
@@ -13,8 +13,6 @@ from api.http.reply import json_response
 from api.http.state import CURRENT_SLOT
 from api.openapi.declare import JSON, TEXT, Parameter, ResponseDoc, operation
 from node.schema.admin import InviteRequest, InviteView, RekeyRequest, RekeyView
-
-_T = TypeVar("_T")
 
 _HEADERS = {"content-type": JSON, "cache-control": "no-store"}
 _CHALLENGE = Parameter("challenge", "query", "A random text.", TEXT)
@@ -144,7 +142,7 @@ def _add_member_routes(blueprint: Blueprint, own: Callable[[], Process]) -> None
             raise Problem("cannot-invite", str(error)) from None
 
 
-async def _body(kind: type[_T]) -> _T:
+async def _body[T](kind: type[T]) -> T:
     try:
         return msgspec.json.decode(await request.get_data(as_text=False), type=kind)
     except (ValueError, RecursionError) as error:

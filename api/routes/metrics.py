@@ -17,7 +17,7 @@ CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
 def make_blueprint(
-    feeds: Feeds, statistics: ServerStatistics, of_applications: Callable[[], Iterable["Metric"]]
+    feeds: Feeds, statistics: ServerStatistics, of_applications: Callable[[], Iterable[Metric]]
 ) -> Blueprint:
     routes = Blueprint("metrics", __name__)
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from hypercorn.typing import ASGIReceiveCallable, ASGISendCallable, WebsocketScope
 from quart import Blueprint, Response
@@ -22,8 +22,6 @@ from api.routes.stream import AUTH_PARAMETER
 from api.websockets.json_socket import ClientMessage, PostAnswer, SocketAnswer, serve_json
 from api.websockets.socket import TRY_AGAIN_LATER, Closed, Socket
 from node.core import StoreUnreadable
-
-E = TypeVar("E", bound=Exception)
 
 SocketHandler = Callable[[Socket], Awaitable[None]]
 
@@ -114,6 +112,6 @@ async def _serve(serve: SocketHandler, socket: Socket) -> None:
         await socket.close(TRY_AGAIN_LATER, str(unreadable(failed)))
 
 
-def _first(group: BaseExceptionGroup[E]) -> E:
+def _first[E: Exception](group: BaseExceptionGroup[E]) -> E:
     leaf = group.exceptions[0]
     return _first(leaf) if isinstance(leaf, BaseExceptionGroup) else leaf

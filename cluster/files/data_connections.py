@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from random import Random
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 import trio
 
@@ -43,8 +43,6 @@ IDLE_S: Final = 10.0
 
 # Under a rate limit, one write carries this much time's worth of bytes.
 PACE_S: Final = 0.02
-
-_Kind = TypeVar("_Kind", AskChunk, ChunkAnswer)
 
 
 class ChunkStore(Protocol):
@@ -379,7 +377,7 @@ def _send_asks(connection: FrameStream, asks: Iterable[AskPeer]) -> None:
         send_now(connection.stream, connection.seal(frames))
 
 
-def _expect(message: Message, kind: type[_Kind]) -> _Kind:
+def _expect[Kind: (AskChunk, ChunkAnswer)](message: Message, kind: type[Kind]) -> Kind:
     if not isinstance(message, kind):
         raise FrameError(f"the peer sent {type(message).__name__}, not {kind.__name__}")
     return message

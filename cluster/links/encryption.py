@@ -146,7 +146,7 @@ class TlsChannel:
             # Given a buffer, `read` returns a count, which its annotation does not say.
             while count < len(room) and (read := self._tls.read(len(room) - count, room[count:])):
                 count += cast("int", read)
-        except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):
+        except ssl.SSLWantReadError, ssl.SSLZeroReturnError:
             pass
         except ssl.SSLError as error:
             raise _explained(error) from None
@@ -222,7 +222,7 @@ class LinkSecurity:
         # None if the key was removed from our key file during the handshake.
         return next((a.fingerprint for a in self._authorities if a.name == found), None)
 
-    def _issue(self, authorities: "Sequence[Authority]") -> None:
+    def _issue(self, authorities: Sequence[Authority]) -> None:
         from cluster.keys.certificate import ENTROPY_BYTES, RENEW_MS  # slow import, see `use`
 
         now_ms = self._wall_ms()

@@ -161,7 +161,7 @@ class FrameStream:
     async def read_sealed(self, bytes_max: int = READ_BYTES) -> bytes:
         try:
             data = await receive_some(self.stream, bytes_max)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             with link_errors():  # only here, because it would cost time for each record
                 raise
         if not data:

@@ -10,7 +10,6 @@ import contextlib
 import re
 import struct
 from collections.abc import Callable
-from typing import TypeVar
 
 import trio
 
@@ -48,8 +47,6 @@ INVITE_SUFFIX = ".invite"
 # A server name after its length, as in the first bytes of a ClientHello (RFC 6066, section 3). An
 # `sni_callback` would print a traceback for each stranger whose server name is not ASCII.
 _INVITE_NAME = re.compile(rb"\x00\x17([0-9a-f]{16})" + re.escape(INVITE_SUFFIX.encode()))
-
-Kind = TypeVar("Kind", Hello, Ready)
 
 
 class Refused(Exception):
@@ -229,7 +226,7 @@ async def _send(connection: FrameStream, message: Message) -> None:
     await connection.write_sealed(connection.seal(encode(message)))
 
 
-def _expect(message: Message, kind: type[Kind]) -> Kind:
+def _expect[Kind: (Hello, Ready)](message: Message, kind: type[Kind]) -> Kind:
     if isinstance(message, kind):
         return message
     if isinstance(message, Bye):

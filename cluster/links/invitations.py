@@ -8,7 +8,6 @@ each message is a line of JSON: the host sends an empty `Reply`, the guest a `Gu
 import contextlib
 import os
 from collections.abc import Callable
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -35,8 +34,6 @@ REPLY_BYTES_MAX = 4 * 1024 * 1024
 _UNKNOWN_NAME = bytes([21, 3, 3, 0, 2, 2, 112])
 
 _NEW_ONE = "get a new one with: dayfly invite"
-
-_T = TypeVar("_T")
 
 
 class Guest(msgspec.Struct, frozen=True):
@@ -109,13 +106,13 @@ class _Talk:
     async def send(self, message: Guest | Reply) -> None:
         await self._wire.write_sealed(self._tls.seal(msgspec.json.encode(message) + b"\n"))
 
-    async def receive(self, kind: type[_T], bytes_max: int) -> _T:
+    async def receive[T](self, kind: type[T], bytes_max: int) -> T:
         line = self._tls.open(b"")
         while not line.endswith(b"\n") and len(line) <= bytes_max:
             line += self._tls.open(await self._wire.read_sealed())
         try:
             return msgspec.json.decode(line, type=kind)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise LinkError("its message is not understood; install the same release on both") from None
 
 

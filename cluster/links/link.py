@@ -150,7 +150,7 @@ class Link:
         if trio.current_time() < self._announced_s + WANT_AFTER_IHAVE_S and self.outbox.send(last):
             self._last_ping = last.seq
 
-    async def run(self, handle: Callable[["Link", list[Message]], Awaitable[None]]) -> str:
+    async def run(self, handle: Callable[[Link, list[Message]], Awaitable[None]]) -> str:
         """Run until either side ends the link, and return the reason. Raises FrameError for a protocol
         violation.
         """
@@ -187,7 +187,7 @@ class Link:
             raise broken
         return reason
 
-    async def _read(self, handle: Callable[["Link", list[Message]], Awaitable[None]]) -> Bye:
+    async def _read(self, handle: Callable[[Link, list[Message]], Awaitable[None]]) -> Bye:
         while True:
             messages: list[Message] = []
             last_answered = False

@@ -253,7 +253,7 @@ class Outbox:
         return bool(self._requested or self._found.records or self._gone)
 
     @property
-    def _due_page(self) -> "_Page | None":
+    def _due_page(self) -> _Page | None:
         """The page, if it is the next response."""
         if self._response_turn is ResponseTurn.PAGE or not self._has_requests:
             return self._page

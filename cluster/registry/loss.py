@@ -35,7 +35,7 @@ class Loss(Struct, frozen=True):
     marks: frozenset[Mark] = frozenset()
     has_unknown: bool = False
 
-    def join(self, other: Self) -> "Loss":
+    def join(self, other: Self) -> Loss:
         return Loss(self.marks | other.marks, self.has_unknown or other.has_unknown)
 
 

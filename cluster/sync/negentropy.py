@@ -145,7 +145,7 @@ class Negentropy:
         next_message = out.message() if out.says_something else None
         return Step(next_message, difference.have, list(need), None if gap is None else gap.after)
 
-    def _answer(self, message: bytes, difference: "_Difference | None") -> RangeWriter:
+    def _answer(self, message: bytes, difference: _Difference | None) -> RangeWriter:
         # `difference` is None on the responder.
         out = RangeWriter()
         lower = 0

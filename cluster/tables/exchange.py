@@ -8,13 +8,12 @@ a message for each pair of nodes.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import Generic
 
 from cluster.protocol import engine_io as io
 from cluster.protocol import table_messages as m
 from cluster.protocol.engine_io import Effect, Now
 from cluster.tables.polls import Polls
-from cluster.tables.table import E, Table
+from cluster.tables.table import Keyed, Table
 
 # Between two answers to one peer's `TableWant`, each of which can cost a pass over the table.
 WANT_GAP_S = 1.0
@@ -24,7 +23,7 @@ WANT_GAP_S = 1.0
 RING_RELAYS = 2
 
 
-class Exchange(Generic[E]):
+class Exchange[E: Keyed]:
     """Takes part on the links where both `Hello`s have the table's feature.
 
     Attributes:

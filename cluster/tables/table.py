@@ -7,7 +7,7 @@ the merge is commutative, associative and idempotent.
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha256
-from typing import Any, ClassVar, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 
 import msgspec
 
@@ -29,10 +29,7 @@ class Keyed(Protocol):
     def key(self) -> Any: ...
 
 
-E = TypeVar("E", bound=Keyed)
-
-
-class Table(ABC, Generic[E]):
+class Table[E: Keyed](ABC):
     """A replicated map. A subclass supplies the merge rule, the limits and the wire format.
 
     Attributes:

@@ -35,7 +35,7 @@ class NodeAccess:
             bits |= _ANYONE_POSTS
         return bits
 
-    def undercuts(self, other: "NodeAccess") -> bool:
+    def undercuts(self, other: NodeAccess) -> bool:
         """Whether this lets anyone do something for which `other` wants credentials."""
         return self.anyone_reads > other.anyone_reads or self.anyone_posts > other.anyone_posts
 

@@ -7,7 +7,7 @@ delay's end. While batches follow each other quickly, nothing is asked.
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -24,8 +24,6 @@ _DELAY_MS: Final = 1_000
 _ANSWER_S: Final = 5
 # One listing answers for so many records of an outage. Its answer ages while they are sent.
 _AHEAD_MAX: Final = 100
-
-_T = TypeVar("_T")
 
 
 class WaitingRecords:
@@ -62,7 +60,7 @@ class WaitingRecords:
         query = {"since": record.cursor, "prefix": self._prefix, "limit": _AHEAD_MAX}
         try:
             page = self._get(with_query("/v1/records", query), RecordPage)
-        except (NodeRefused, NodeUnreachable):
+        except NodeRefused, NodeUnreachable:
             return None
         return None if page.reset else {each.digest for each in page.records}
 
@@ -90,7 +88,7 @@ class WaitingRecords:
                     break
         return held, retracted
 
-    def _get(self, path: str, kind: type[_T]) -> _T:
+    def _get[T](self, path: str, kind: type[T]) -> T:
         headers = {"accept": "application/json", "prefer": "caught-up"}
         request = Request("GET", path, None, headers, Repeat.ANY_TIME)
         with self._client.transport.ask(self._client.addresses, request, _ANSWER_S) as response:

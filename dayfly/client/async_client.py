@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import IO, Any, Concatenate, Literal, ParamSpec, Self, TypeVar
+from typing import IO, Any, Concatenate, Literal, Self
 
 from dayfly.client.cancellation import Cancellation, cancelled_by
 from dayfly.client.client import Client
@@ -25,19 +25,16 @@ from node.schema.records import ReceivedRecord
 from node.schema.results import Series
 from node.schema.status import CheckDetail
 
-_T = TypeVar("_T")
-_P = ParamSpec("_P")
 
-
-def _threaded(
-    name: str, method: Callable[Concatenate[Client, _P], _T]
-) -> Callable[Concatenate["AsyncClient", _P], Coroutine[Any, Any, _T]]:
+def _threaded[**P, T](
+    name: str, method: Callable[Concatenate[Client, P], T]
+) -> Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]:
     """Return the async form of a method of `Client`, with the same signature and docstring.
 
     A user's test may patch `Client`, even before this module is imported. So each call looks `name` up.
     """
 
-    async def call(self: "AsyncClient", /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def call(self: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await in_thread(partial(getattr(self._client, name), *args, **kwargs))
 
     # `update_wrapper` would set `__wrapped__`, from which `unittest.mock` concludes that the method blocks.
@@ -218,5 +215,5 @@ def _report(on_progress: OnFileProgress | None, progress: FileProgress) -> None:
         in_loop(report)
 
 
-def _page(items: Iterator[_T]) -> Sequence[_T]:
+def _page[T](items: Iterator[T]) -> Sequence[T]:
     return [*islice(items, LISTING_LIMIT)]

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -21,17 +21,16 @@ from dayfly.client.watching.prefetch import Prefetch
 # The calls that one asyncio loop runs at a time. This is also trio's default. Watches do not count.
 CALLS_MAX = 40
 
-_T = TypeVar("_T")
 
 # A loop's thread has `loop` and `calls` here, and a worker thread has `caller`.
 _local = threading.local()
 
 
-async def in_thread(call: Callable[[], _T]) -> _T:
+async def in_thread[T](call: Callable[[], T]) -> T:
     """Run `call` in a thread. A cancellation returns at once, and ends the requests of that thread."""
     cancellation = Cancellation()
 
-    def run() -> _T:
+    def run() -> T:
         with cancelled_by(cancellation):
             return call()
 
@@ -43,7 +42,7 @@ async def in_thread(call: Callable[[], _T]) -> _T:
         cancellation.cancel()  # This does nothing if the call has ended.
 
 
-async def _in_thread_of_asyncio(call: Callable[[], _T]) -> _T:
+async def _in_thread_of_asyncio[T](call: Callable[[], T]) -> T:
     """Do what `trio.to_thread.run_sync` does: a cancelled call keeps its place until its thread ends."""
     loop = asyncio.get_running_loop()
     if getattr(_local, "loop", None) is not loop:
@@ -51,7 +50,7 @@ async def _in_thread_of_asyncio(call: Callable[[], _T]) -> _T:
         _local.calls = asyncio.Semaphore(CALLS_MAX)
     calls: asyncio.Semaphore = _local.calls
     await calls.acquire()
-    result = Future[_T]()
+    result = Future[T]()
     caller = asyncio.wrap_future(result)
 
     def work() -> None:
@@ -130,7 +129,7 @@ async def _woken(
             await event.wait()
 
 
-def _fulfil(result: Future[_T], call: Callable[[], _T]) -> None:
+def _fulfil[T](result: Future[T], call: Callable[[], T]) -> None:
     if result.set_running_or_notify_cancel():
         try:
             result.set_result(call())

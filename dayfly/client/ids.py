@@ -2,14 +2,11 @@
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import TypeVar
 
 import msgspec
 
 from dayfly.client.request import NodeResponse
 from node.http_client.errors import NodeRefused
-
-_T = TypeVar("_T")
 
 Ask = Callable[[str, str], AbstractContextManager[NodeResponse]]
 
@@ -36,7 +33,7 @@ class LearnedPrefix:
     def __init__(self) -> None:
         self._prefix = ""
 
-    def use(self, ask: Ask, id: str, post: Callable[[str], _T], signed_prefix: str = "") -> _T:
+    def use[T](self, ask: Ask, id: str, post: Callable[[str], T], signed_prefix: str = "") -> T:
         """Call `post` with `id` under the token's prefix, or else under that of the signing key."""
         tried = self._prefix if self._prefix.startswith(signed_prefix) else signed_prefix
         try:

@@ -57,7 +57,7 @@ def _packaged_zone(name: str) -> ZoneInfo:
     try:
         with files("tzdata.zoneinfo").joinpath(name).open("rb") as file:
             return ZoneInfo.from_file(file)
-    except (ImportError, OSError):
+    except ImportError, OSError:
         return ZoneInfo(name)
 
 

@@ -21,7 +21,7 @@ from base64 import b64decode
 from collections.abc import Sequence
 from contextlib import suppress
 from hashlib import sha256
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from zlib import crc32
 
 import msgspec
@@ -62,9 +62,6 @@ class _LogHeader(msgspec.Struct):
     length: int
     last: bytes
     crc: int | None = None
-
-
-_Header = TypeVar("_Header", _SnapshotHeader, _LogHeader)
 
 
 class Content(NamedTuple):
@@ -154,16 +151,16 @@ def _loss_of(marks: bytes, whole: list[RegistryEntry]) -> Loss:
     return Loss(listed - {NO_MARK, *map(mark_of, whole)})
 
 
-def _parse(line: bytes, kind: type[_Header]) -> _Header | None:
+def _parse[Header: (_SnapshotHeader, _LogHeader)](line: bytes, kind: type[Header]) -> Header | None:
     """Return the header, or None if it is damaged or of a later format."""
     try:
         header = msgspec.json.decode(line, type=kind)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return header if header.version == VERSION else None
 
 
-def _sealed(header: _Header) -> bytes:
+def _sealed[Header: (_SnapshotHeader, _LogHeader)](header: Header) -> bytes:
     """Return the header with its right CRC."""
     crc = crc32(msgspec.json.encode(replace(header, crc=None)))
     return msgspec.json.encode(replace(header, crc=crc))
@@ -173,7 +170,9 @@ def _seed(keys: list[str]) -> int:
     return crc32(" ".join(keys).encode())
 
 
-def _without_header(data: bytes, header: _Header | None, own_keys: list[str]) -> Content:
+def _without_header[Header: (_SnapshotHeader, _LogHeader)](
+    data: bytes, header: Header | None, own_keys: list[str]
+) -> Content:
     """Return the lines that are whole under the node's keys, or else under those of the damaged header."""
     keys = own_keys
     entries = _whole_entries(data, keys)

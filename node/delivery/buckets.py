@@ -94,7 +94,7 @@ class Bucket:
         if size != stored.size:
             raise Failure(f"the bucket has sent {size} bytes of an object of {stored.size}")
 
-    def _responses(self, stored: StoredObject) -> Iterator["GetResult"]:
+    def _responses(self, stored: StoredObject) -> Iterator[GetResult]:
         for start in range(0, stored.size, PART_BYTES):
             part = start, min(start + PART_BYTES, stored.size)
             try:
@@ -107,7 +107,7 @@ class Bucket:
                 return
 
 
-def _described(key: str, meta: "ObjectMeta") -> StoredObject:
+def _described(key: str, meta: ObjectMeta) -> StoredObject:
     return StoredObject(key, meta["size"], meta["e_tag"], f"{meta['e_tag']} {meta['last_modified']}")
 
 

@@ -162,6 +162,6 @@ def _start_of(response: http.client.HTTPResponse, read_bytes: int, refusal_bytes
     if response.status >= 300 and refusal_bytes:
         try:
             return response.read(refusal_bytes)
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return b""
     return response.read(read_bytes) if read_bytes else b""

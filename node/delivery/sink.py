@@ -1,17 +1,15 @@
 """Send one item to another system, with retries."""
 
 from collections.abc import Awaitable, Callable
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import trio
 
 from cluster.pacing import backoff_s
 from node.delivery.failure import Failure
 
-_Item = TypeVar("_Item")
 
-
-class Sink(NamedTuple, Generic[_Item]):
+class Sink[Item](NamedTuple):
     """A command, a webhook, an MQTT broker or an ntfy server.
 
     Attributes:
@@ -21,13 +19,13 @@ class Sink(NamedTuple, Generic[_Item]):
         backoff: the first pause and the longest in seconds, and the factor from one to the next.
     """
 
-    send: Callable[[_Item], Awaitable[Failure | None]]
+    send: Callable[[Item], Awaitable[Failure | None]]
     parallel: int = 1
     retries: int = 3
     backoff: tuple[float, float, float] = (1.0, 60.0, 2.0)
 
     async def deliver(
-        self, item: _Item, failed: Callable[[str, bool], None], stopping: trio.Event | None = None
+        self, item: Item, failed: Callable[[str, bool], None], stopping: trio.Event | None = None
     ) -> bool:
         """Return True when the item is delivered or skipped, and False if `stopping` came first.
 

@@ -67,7 +67,7 @@ def future_ms(text: str, now_ms: int, zone: tzinfo | None = None) -> int:
         return round(seconds * 1000)
     try:
         due_ms = next((ms for ms in _meanings(words, now_ms, zone) if ms > now_ms), None)
-    except (ValueError, OverflowError, OSError):  # OSError: Windows has no local times before 1970
+    except ValueError, OverflowError, OSError:  # OSError: Windows has no local times before 1970
         raise ValueError(f"{shown} is not a time; write for example {EXAMPLES}") from None
     if due_ms is None:
         raise ValueError(f"{shown} is in the past")

@@ -148,7 +148,7 @@ def _fit_terminal(text: str) -> str:
     """Wrap between words, but not the traceback that may follow. `textwrap` would count the colours."""
     try:
         width = os.get_terminal_size(sys.stderr.fileno()).columns or 80
-    except (OSError, ValueError):  # the terminal has gone
+    except OSError, ValueError:  # the terminal has gone
         return text
     event, newline, traceback = text.partition("\n")
     first, *words = event.split(" ")

@@ -234,5 +234,5 @@ async def _insist(call: Callable[[], Awaitable[object]]) -> None:
             try:
                 await call()
                 return
-            except (nats.errors.Error, TimeoutError):
+            except nats.errors.Error, TimeoutError:
                 await asyncio.sleep(INTERVAL_S)

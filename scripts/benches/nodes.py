@@ -119,7 +119,7 @@ class Totals:
     cpu_each_s: list[float]
 
     @classmethod
-    def read(cls, nodes: Sequence[NodeProcess]) -> "Totals":
+    def read(cls, nodes: Sequence[NodeProcess]) -> Totals:
         gossip = [node.get("/v1/node")["gossip"] for node in nodes]
         return cls(
             sum(g["records_in_total"] for g in gossip),
@@ -137,7 +137,7 @@ class Totals:
 @contextlib.contextmanager
 def bench_cluster(
     *options: str, durable: bool = False, closed: bool = False, release: str = ""
-) -> Generator[BenchCluster, None, None]:
+) -> Generator[BenchCluster]:
     """A cluster whose nodes are profiled if `BENCH_PROFILE` is set.
 
     Args:
@@ -161,7 +161,7 @@ def bench_cluster(
 
 
 @contextlib.contextmanager
-def release_cluster(release: str, *options: str) -> Generator[Cluster, None, None]:
+def release_cluster(release: str, *options: str) -> Generator[Cluster]:
     """A cluster that runs an earlier release, or this checkout if `release` is empty."""
     with tempfile.TemporaryDirectory() as folder, (cluster if release else bench_cluster)(*options) as made:
         if release:
@@ -177,7 +177,7 @@ def _compiled(release: str, folder: Path) -> Path:
 
 
 @contextlib.contextmanager
-def key_options(encrypted: bool) -> Generator[tuple[str, ...], None, None]:
+def key_options(encrypted: bool) -> Generator[tuple[str, ...]]:
     """Yield the options for a temporary cluster key, or none."""
     if not encrypted:
         yield ()
@@ -189,7 +189,7 @@ def key_options(encrypted: bool) -> Generator[tuple[str, ...], None, None]:
 
 
 @contextlib.contextmanager
-def listening(port: int, *command: object) -> Generator[int, None, None]:
+def listening(port: int, *command: object) -> Generator[int]:
     """Run a server, and yield its pid once it listens."""
     with subprocess.Popen(list(map(str, command)), cwd=ROOT) as server:
         try:

@@ -130,7 +130,7 @@ class Alertmanagers:
         return min(self._processes, key=lambda host: self._cluster(host)["name"])
 
     @contextlib.contextmanager
-    def poster(self, living: Sequence[Host]) -> Generator[Callable[[str], None], None, None]:
+    def poster(self, living: Sequence[Host]) -> Generator[Callable[[str], None]]:
         with contextlib.ExitStack() as stack:
             opened = [stack.enter_context(contextlib.closing(_connect(host, 9093))) for host in living]
 
@@ -170,7 +170,7 @@ class Nodes:
         return next(host for host, machine in self.machines.items() if machine.name == name)
 
     @contextlib.contextmanager
-    def records(self, host: Host) -> Generator[Callable[..., bytes], None, None]:
+    def records(self, host: Host) -> Generator[Callable[..., bytes]]:
         """Yield a function that posts a body to `/v1/records`."""
         (file,) = self.machines[host].home.rglob("running/*.json")
         token = json.loads(file.read_text())["token"]
@@ -178,7 +178,7 @@ class Nodes:
             yield partial(_ask, to, "POST /v1/records", authorization=f"Bearer {token}")
 
     @contextlib.contextmanager
-    def poster(self, living: Sequence[Host]) -> Generator[Callable[[str], None], None, None]:
+    def poster(self, living: Sequence[Host]) -> Generator[Callable[[str], None]]:
         """The last host is not the sender, so the alert has to cross a link first."""
         with self.records(living[-1]) as send:
 
@@ -192,7 +192,7 @@ class Nodes:
 
 
 @contextlib.contextmanager
-def _site(count: int) -> Generator[tuple[Network, Receiver, Path, contextlib.ExitStack], None, None]:
+def _site(count: int) -> Generator[tuple[Network, Receiver, Path, contextlib.ExitStack]]:
     with (
         tempfile.TemporaryDirectory(prefix="dayfly-bench-") as folder,
         contextlib.closing(Network(count + 1)) as net,

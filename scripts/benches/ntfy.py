@@ -59,7 +59,7 @@ class Server:
 
 
 @contextlib.contextmanager
-def _node() -> Generator[NodeProcess, None, None]:
+def _node() -> Generator[NodeProcess]:
     with bench_cluster() as made:
         yield made.start(1)[0]
 

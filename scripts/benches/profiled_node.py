@@ -53,7 +53,7 @@ def profile(file: Path) -> None:
     atexit.register(write)
 
 
-def _table(name: str, counts: "Counter[CodeType]", total: int) -> str:
+def _table(name: str, counts: Counter[CodeType], total: int) -> str:
     lines = [f"{name}: {total} samples\n"]
     for code, count in counts.most_common(ROWS):
         where = code.co_filename.removeprefix(f"{ROOT}/").rpartition("/site-packages/")[2]

@@ -53,7 +53,7 @@ class Dialect(NamedTuple):
     publish: Exchange
     post_elsewhere: Exchange
 
-    def authorized(self, login: Login) -> "Dialect":
+    def authorized(self, login: Login) -> Dialect:
         def authorize(exchange: Exchange) -> Exchange:
             return login.authorized(exchange[0]), exchange[1]
 

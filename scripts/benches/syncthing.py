@@ -60,7 +60,7 @@ class Device:
         self.id = subprocess.check_output((*self._command, "--device-id"), text=True).strip()
 
     @contextmanager
-    def running(self, peer: "Device", *, dials: bool) -> Generator[None]:
+    def running(self, peer: Device, *, dials: bool) -> Generator[None]:
         """Only one side dials, because two connections at once can cancel each other."""
         address = f"tcp://127.0.0.1:{peer.port}" if dials else "dynamic"
         own = {name: getattr(self, name) for name in ("folder", "id", "port", "api_port")}
@@ -98,7 +98,7 @@ class Device:
         status = self.ask("GET", "db/status?folder=bench")
         return (status["localFiles"], status["needTotalItems"], status["state"]) == (count, 0, "idle")
 
-    def is_connected(self, peer: "Device") -> bool:
+    def is_connected(self, peer: Device) -> bool:
         return bool(self.ask("GET", "system/connections")["connections"][peer.id]["connected"])
 
 

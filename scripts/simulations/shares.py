@@ -53,7 +53,7 @@ class Simulation:
             return "NOT RUN"
         return "passed" if len(self.passed) >= max(len(self.cases), 1) else "UNFINISHED"
 
-    def next_batch(self, batch_s: float) -> "Batch":
+    def next_batch(self, batch_s: float) -> Batch:
         """Hand out about as many cases as fit into `batch_s`, but at most 8 times as many as have passed."""
         self.batches += 1
         if self.cases:

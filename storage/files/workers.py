@@ -4,10 +4,6 @@ import os
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from functools import cache
-from typing import ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class Workers(Executor):
@@ -20,7 +16,7 @@ class Workers(Executor):
     def __init__(self, name: str, count: int | None = None) -> None:
         self._pool_of = cache(lambda _pid: ThreadPoolExecutor(count, name))
 
-    def submit(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         try:
             return self._pool_of(os.getpid()).submit(work, *args, **kwargs)
         except RuntimeError as error:

@@ -126,7 +126,7 @@ class Ending(NamedTuple):
     chars: int
 
     @staticmethod
-    def of(record: Entry, ttl_ms: int) -> "Ending":
+    def of(record: Entry, ttl_ms: int) -> Ending:
         return Ending(record.ends_at(ttl_ms), row_key(record), record.size_bytes)
 
 
@@ -430,7 +430,7 @@ class JournalFile:
                 return plain_record(key, id, raw, signature)
             texts = id.decode(), raw.decode(), signature.decode()
             record = Record.of(*texts, int.from_bytes(key[:8], "big"), label.decode(), self._ttl_ms)
-        except (ValueError, AttributeError, TypeError):  # damaged text, time stamp or type
+        except ValueError, AttributeError, TypeError:  # damaged text, time stamp or type
             return None
         return record if row_key(record) == key else None
 

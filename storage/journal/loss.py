@@ -174,6 +174,6 @@ def _read(path: Path) -> _Note | None:
         note = msgspec.json.decode(path.read_bytes(), type=_Note)
     except FileNotFoundError:
         return _Note()
-    except (OSError, ValueError, msgspec.DecodeError):
+    except OSError, ValueError, msgspec.DecodeError:
         return None
     return note if note.format == 1 and note != _Note() else None

@@ -243,7 +243,7 @@ class JournalWriter:
             try:
                 with closing(self._file.records(begin)) as rows:
                     return next(batches(filter(None, rows), count_max), [])
-            except (sqlite3.Error, OSError):
+            except sqlite3.Error, OSError:
                 return []
 
     def close(self) -> int:

@@ -117,7 +117,7 @@ class HashIndex:
 
 
 class _Segment(msgspec.Struct, gc=False):
-    seqs: "array[int]"
+    seqs: array[int]
     packed: bytearray
     heads: bytearray
     newest_ms: int  # No time stamp in this segment is later.

@@ -115,7 +115,7 @@ class Live:
         await client.say(f"GET {target} HTTP/1.1\r\nHost: 127.0.0.1\r\n{lines}\r\n".encode())
         return client
 
-    async def stream(self, query: str = "", *headers: str, **how: Any) -> "Lines":
+    async def stream(self, query: str = "", *headers: str, **how: Any) -> Lines:
         """Follow `/v1/stream` as NDJSON. Returns when the stream has started."""
         client = await self.get(f"/v1/stream{query}", "Accept: application/x-ndjson", *headers, **how)
         assert (await client.until(b"\r\n\r\n")).startswith(b"HTTP/1.1 200 ")

@@ -34,7 +34,7 @@ STYLES = {"\x1b[1m", "\x1b[0m"}
 class Result:
     """The output and the exit code of a command."""
 
-    def __init__(self, done: "subprocess.CompletedProcess[bytes]") -> None:
+    def __init__(self, done: subprocess.CompletedProcess[bytes]) -> None:
         self.code = done.returncode
         self.out = done.stdout.decode()
         self.err = done.stderr.decode()

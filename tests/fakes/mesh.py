@@ -30,7 +30,7 @@ DIAL_TIMEOUT_S = 3.0
 class MeshLink:
     """One end of a link; stands in for `tests.sim.wire.Endpoint`."""
 
-    def __init__(self, host: "MeshNode", ours: Hello, theirs: Hello, address: str, *, dialled: bool) -> None:
+    def __init__(self, host: MeshNode, ours: Hello, theirs: Hello, address: str, *, dialled: bool) -> None:
         self.host, self.ours, self.theirs, self.address, self.dialled = host, ours, theirs, address, dialled
         self.peer, self.peer_name = theirs.node_id, theirs.name
         self.state = "up"
@@ -79,7 +79,7 @@ class MeshNode(Host):
     admit = StoreReplica.admit
 
     def __init__(
-        self, mesh: "Mesh", node_id: bytes, machine: Machine, skew_ms: int, join: tuple[str, ...]
+        self, mesh: Mesh, node_id: bytes, machine: Machine, skew_ms: int, join: tuple[str, ...]
     ) -> None:
         self.mesh = mesh
         self.skew_ms = skew_ms

@@ -63,7 +63,7 @@ class Held:
     rss_mb: float
 
     @classmethod
-    def by(cls, node: NodeProcess) -> "Held":
+    def by(cls, node: NodeProcess) -> Held:
         """Return the present values of a node."""
         return cls(node.pid, open_files(node), rss_mb(node))
 

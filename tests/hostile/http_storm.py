@@ -132,7 +132,7 @@ async def send_mutated(port: int, rng: random.Random, source: str) -> None:
                     break
             if way == "reset":
                 client.stream.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
-    except (trio.BrokenResourceError, OSError):
+    except trio.BrokenResourceError, OSError:
         pass  # the node has already closed the connection
     finally:
         with trio.CancelScope(shield=True):

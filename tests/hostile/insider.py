@@ -105,7 +105,7 @@ class Insider:
             return []
 
     @contextlib.contextmanager
-    def repeating(self, frame: bytes) -> Generator[None, None, None]:
+    def repeating(self, frame: bytes) -> Generator[None]:
         """Send the same message again and again, as fast as the node accepts it, and read the answers."""
         over, data = threading.Event(), frame * max(1, 60_000 // len(frame))
 

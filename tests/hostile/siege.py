@@ -54,7 +54,7 @@ def descriptors(node: NodeProcess) -> int:
 
 
 @contextlib.contextmanager
-def two_nodes(*options: str) -> Generator[Cluster, None, None]:
+def two_nodes(*options: str) -> Generator[Cluster]:
     """Start two linked nodes."""
     with cluster(*options) as made:
         made.start(2)
@@ -62,7 +62,7 @@ def two_nodes(*options: str) -> Generator[Cluster, None, None]:
 
 
 @contextlib.contextmanager
-def besieged(nodes: Cluster, what: str) -> Generator[Siege, None, None]:
+def besieged(nodes: Cluster, what: str) -> Generator[Siege]:
     """Check the node `nodes.nodes[0]` while the `with` block attacks it.
 
     After the block it must be the same process, with about the same number of open files and the same memory

@@ -54,7 +54,7 @@ time."""
 
 
 @contextlib.contextmanager
-def flood(node: NodeProcess, raw_bytes: int = 100) -> Generator[list[float], None, None]:
+def flood(node: NodeProcess, raw_bytes: int = 100) -> Generator[list[float]]:
     """Send records to a node until the `with` block ends. After it, the list contains the number of sent
     records and the seconds."""
     view = node.get("/v1/node")

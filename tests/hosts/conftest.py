@@ -8,14 +8,14 @@ from tests.hosts.network import Network, network
 
 
 @pytest.fixture(scope="session")
-def ten_hosts() -> Generator[Network, None, None]:
+def ten_hosts() -> Generator[Network]:
     """Create ten hosts on one network."""
     with network(10) as made:
         yield made
 
 
 @pytest.fixture
-def net(ten_hosts: Network) -> Generator[Network, None, None]:
+def net(ten_hosts: Network) -> Generator[Network]:
     """Provide the ten hosts. After the test, all faults in the network are removed."""
     try:
         yield ten_hosts

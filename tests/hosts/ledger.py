@@ -43,11 +43,11 @@ class Ledger:
     def __len__(self) -> int:
         return len(self.accepted)
 
-    def post(self, node: "HostNode", id: str, raw: str) -> None:
+    def post(self, node: HostNode, id: str, raw: str) -> None:
         """Post a record to a node and remember the answer, or that no answer came."""
         try:
             receipt = node.post(raw, id)
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self.doubtful[id] = raw
             return
         now_s = time.monotonic()
@@ -91,7 +91,7 @@ class Poster(Background):
     """Post records to several nodes in turn until the `with` block ends. `per_s` is the rate for all nodes
     together."""
 
-    def __init__(self, ledger: Ledger, nodes: Sequence["HostNode"], prefix: str, per_s: float = 5.0) -> None:
+    def __init__(self, ledger: Ledger, nodes: Sequence[HostNode], prefix: str, per_s: float = 5.0) -> None:
         super().__init__(prefix)
         self._ledger = ledger
         self._nodes = itertools.cycle(nodes)

@@ -50,7 +50,7 @@ class Namespace:
         return f"/proc/{os.getpid()}/fd/{self._descriptor}"
 
     @contextlib.contextmanager
-    def entered(self) -> Generator[None, None, None]:
+    def entered(self) -> Generator[None]:
         """Move the calling thread into the namespace until the `with` block ends. Other threads do not
         move."""
         home = _here()

@@ -141,7 +141,7 @@ class Network:
 
 
 @contextlib.contextmanager
-def network(count: int) -> Generator[Network, None, None]:
+def network(count: int) -> Generator[Network]:
     """Provide a network for the length of a `with` block. If the machine does not allow it, skip the test and
     say why."""
     try:

@@ -45,7 +45,7 @@ class HostNode(NodeProcess):
             bind = 'mount --bind "$0" /etc/hosts && exec "$@"'
             self.prefix = ("unshare", "--mount", "sh", "-c", bind, str(names))
 
-    def start(self) -> "HostNode":
+    def start(self) -> HostNode:
         """Start the process on its host, without waiting until it answers."""
         if self.starts_as_copy:
             return super().start()
@@ -162,7 +162,7 @@ class HostCluster(Cluster):
 
 
 @contextlib.contextmanager
-def host_cluster(*options: str) -> Generator[HostCluster, None, None]:
+def host_cluster(*options: str) -> Generator[HostCluster]:
     """Provide a cluster for the length of a `with` block. If the test fails, print the logs of all nodes."""
     made = HostCluster(*options)
     try:

@@ -30,7 +30,7 @@ DEAF = "table ip deaf {\nchain input {\ntype filter hook input priority 0\ntcp f
 
 
 @pytest.fixture
-def small() -> Generator[Network, None, None]:
+def small() -> Generator[Network]:
     """Provide a separate network, because every host in it receives the forged beacons."""
     with network(6) as made:
         yield made
@@ -44,7 +44,7 @@ class Flood:
 
 
 @contextlib.contextmanager
-def flood(host: Host, cluster: HostCluster) -> Generator[Flood, None, None]:
+def flood(host: Host, cluster: HostCluster) -> Generator[Flood]:
     """Send forged beacons from `host` until the `with` block ends."""
     # On a busy machine the sender keeps its rate only if it comes before the other tests.
     wrappers = ["nice", "-n", "-15", "setpriv", "--pdeathsig", "KILL"]
@@ -89,7 +89,7 @@ def _waiting(table: Path) -> set[str]:
 
 
 @pytest.fixture
-def three(small: Network) -> Generator[HostCluster, None, None]:
+def three(small: Network) -> Generator[HostCluster]:
     """Start three linked nodes on hosts 1 to 3."""
     with host_cluster() as cluster:
         for host in small.hosts[:3]:

@@ -32,7 +32,7 @@ NAMED_PORTS = (8081, 7947)
 
 
 @pytest.fixture
-def four() -> Generator[Network, None, None]:
+def four() -> Generator[Network]:
     """Provide a separate network, because the test changes the addresses of its hosts."""
     with network(4) as made:
         yield made

@@ -32,7 +32,7 @@ def datagrams_through(source: Host, target: Host, count: int = 1) -> int:
 
 
 @contextlib.contextmanager
-def connection(client: Host, server: Host) -> Generator[tuple[socket.socket, socket.socket], None, None]:
+def connection(client: Host, server: Host) -> Generator[tuple[socket.socket, socket.socket]]:
     """Connect two hosts by TCP. Both sockets have a time limit of half a second for reading."""
     with server.space.socket(socket.SOCK_STREAM) as listener:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -22,7 +22,7 @@ RECORDS = 50
 
 
 @pytest.fixture
-def two() -> Generator[Network, None, None]:
+def two() -> Generator[Network]:
     """Provide a separate network, because the test changes the addresses of its hosts."""
     with network(2) as made:
         yield made

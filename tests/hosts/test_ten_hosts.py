@@ -42,7 +42,7 @@ class Ten:
 
 
 @pytest.fixture(scope="module")
-def nodes_on_ten(ten_hosts: Network) -> Generator[Ten, None, None]:
+def nodes_on_ten(ten_hosts: Network) -> Generator[Ten]:
     """Start the cluster that all tests in this file use, one after another."""
     with host_cluster() as cluster:
         for host in ten_hosts.hosts:

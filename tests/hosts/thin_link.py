@@ -98,7 +98,7 @@ class ThinLink:
 
 
 @contextlib.contextmanager
-def thin_link(shape: Shape) -> Generator[ThinLink, None, None]:
+def thin_link(shape: Shape) -> Generator[ThinLink]:
     """Provide two new hosts and their link. Raises NotPermitted if the machine does not allow it."""
     with contextlib.ExitStack() as stack:
         hosts = [Host(1), Host(2)]
@@ -114,7 +114,7 @@ def thin_link(shape: Shape) -> Generator[ThinLink, None, None]:
 
 
 @contextlib.contextmanager
-def _device(host: Host) -> Generator[int, None, None]:
+def _device(host: Host) -> Generator[int]:
     """Give the host a TUN device, and yield its file descriptor."""
     try:
         with host.space.entered():

@@ -29,7 +29,7 @@ def require_history(release):
     commit = COMMITS[release]
     try:
         subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, check=True, capture_output=True)
-    except (FileNotFoundError, subprocess.CalledProcessError):
+    except FileNotFoundError, subprocess.CalledProcessError:
         raise NoHistory(
             f"release {release} is built from the git history, which lacks commit {commit[:8]} here; "
             "use a full clone, or run `git fetch --unshallow`"

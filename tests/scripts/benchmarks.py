@@ -10,7 +10,7 @@ from typing import Any
 ROOT = Path(__file__).parents[2]
 
 
-def bench(*arguments: str, timeout_s: float = 100, **environment: str) -> "subprocess.CompletedProcess[str]":
+def bench(*arguments: str, timeout_s: float = 100, **environment: str) -> subprocess.CompletedProcess[str]:
     """Run the script from the root folder, because it must work from every folder."""
     return subprocess.run(
         [sys.executable, str(ROOT / "scripts" / "bench.py"), *arguments],
@@ -23,7 +23,7 @@ def bench(*arguments: str, timeout_s: float = 100, **environment: str) -> "subpr
     )
 
 
-def summary(ended: "subprocess.CompletedProcess[str]", lines: int) -> dict[str, Any]:
+def summary(ended: subprocess.CompletedProcess[str], lines: int) -> dict[str, Any]:
     """Return the last line of NDJSON. Check that there are `lines` lines."""
     assert ended.returncode == 0, ended.stderr
     assert ended.stderr == ""
@@ -32,7 +32,7 @@ def summary(ended: "subprocess.CompletedProcess[str]", lines: int) -> dict[str, 
     return read[-1]
 
 
-def medians(ended: "subprocess.CompletedProcess[str]") -> dict[str, dict[str, float]]:
+def medians(ended: subprocess.CompletedProcess[str]) -> dict[str, dict[str, float]]:
     """Return the median figures of each case."""
     assert ended.returncode == 0, ended.stderr
     lines = map(json.loads, ended.stdout.splitlines())

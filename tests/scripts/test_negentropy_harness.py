@@ -22,7 +22,7 @@ each_case = pytest.mark.parametrize("case", CASES, ids=[case["name"] for case in
 class Side:
     """A running harness. The test waits for each answer, so the harness must flush its output."""
 
-    def __init__(self, process: "subprocess.Popen[str]") -> None:
+    def __init__(self, process: subprocess.Popen[str]) -> None:
         assert process.stdin is not None
         assert process.stdout is not None
         self._lines, self._answers = process.stdin, process.stdout
@@ -65,7 +65,7 @@ def harness(frame_bytes_max: int) -> Generator[Side]:
         assert process.wait(timeout=10) == 0
 
 
-def run(text: str, *arguments: str, limit: str = "0") -> "subprocess.CompletedProcess[str]":
+def run(text: str, *arguments: str, limit: str = "0") -> subprocess.CompletedProcess[str]:
     """Run a harness with this input until it ends."""
     return subprocess.run(
         [*HARNESS, *arguments],

@@ -16,7 +16,7 @@ from scripts.simulate import simulate
 SCRIPT = Path(__file__).parents[2] / "scripts" / "simulate.py"
 
 
-def run(*arguments: str, hash_seed: str = "0") -> "subprocess.CompletedProcess[str]":
+def run(*arguments: str, hash_seed: str = "0") -> subprocess.CompletedProcess[str]:
     """Run the script as a separate process from the root folder."""
     return subprocess.run(
         [sys.executable, str(SCRIPT), *arguments],

@@ -37,7 +37,7 @@ class _Reader(MemberList):
         """Remove nothing. `SharedMembers.remove` removes nodes from the list."""
 
 
-def _grow_tree(tree: bytes, root: "Host", by_id: dict[bytes, "Host"]) -> None:
+def _grow_tree(tree: bytes, root: Host, by_id: dict[bytes, Host]) -> None:
     parents, queue = {root.node_id: root.node_id}, [root]
     for host in queue:
         trees, parent = host.engine._dissemination._tier.trees, parents[host.node_id]
@@ -54,7 +54,7 @@ class SharedMembers:
     def __init__(self) -> None:
         self._list = MemberList(bytes(16))
 
-    def add(self, host: "Host") -> None:
+    def add(self, host: Host) -> None:
         """Add a node that has started to the list, and let it read the list."""
         self._publish(host, leaving=False)
         members = host.engine.members
@@ -62,10 +62,10 @@ class SharedMembers:
         members._known, members._by_digest = self._list._known, self._list._by_digest
         members._at, members._ids = self._list._at, self._list._ids
 
-    def remove(self, host: "Host") -> None:
+    def remove(self, host: Host) -> None:
         self._publish(host, leaving=True)
 
-    def hand_out(self, hosts: list["Host"]) -> None:
+    def hand_out(self, hosts: list[Host]) -> None:
         """Give each node a whole list of its own, as in a cluster that has run for a while.
 
         Their next facts are spread evenly over one period, and follow trees of shortest paths.
@@ -81,7 +81,7 @@ class SharedMembers:
         for host in hosts:
             host.engine.members.admit(facts, host.now(), Admitted())
 
-    def _publish(self, host: "Host", *, leaving: bool) -> None:
+    def _publish(self, host: Host, *, leaving: bool) -> None:
         """Add a node's entry for all nodes at once, as if its message had reached all of them."""
         own = MemberList(host.node_id)
         own.met(host.hello(""), host.address.rpartition(":")[0])

@@ -53,7 +53,7 @@ class Track:
 class Probe:
     """Observe the records that were posted since the last `reset`."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self.tracks: dict[bytes, Track] = {}
         self.messages: Counter[str] = Counter()
@@ -63,7 +63,7 @@ class Probe:
         self.tracks, self.messages = {}, Counter()
         self._origins = set()
 
-    def posted(self, host: "Host", record: Record) -> Track:
+    def posted(self, host: Host, record: Record) -> Track:
         first = host.node_id not in self._origins
         self._origins.add(host.node_id)
         now_s = self._world.now_s
@@ -87,7 +87,7 @@ class Probe:
             else:
                 track.wanted += 1
 
-    def admitted(self, host: "Host", peer: bytes, admitted: Admitted) -> None:
+    def admitted(self, host: Host, peer: bytes, admitted: Admitted) -> None:
         for digest in admitted.stored:
             track = self.tracks.get(digest)
             if track is not None:

@@ -60,7 +60,7 @@ class Wave:
     bytes_per_copy: float
 
     @classmethod
-    def of(cls, tracks: list[Track], due: Callable[[Track], Iterable[bytes]]) -> "Wave":
+    def of(cls, tracks: list[Track], due: Callable[[Track], Iterable[bytes]]) -> Wave:
         """Compute the figures for a group of records.
 
         Args:

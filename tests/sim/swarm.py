@@ -21,7 +21,7 @@ CHUNK_S, DELAY_S, SILENCE_S = 0.1, 0.001, 10.0
 class SwarmNode:
     """One node. `links` has a token for each link, so that what was sent on an older link is lost."""
 
-    def __init__(self, world: "SwarmWorld", chunk_s: float) -> None:
+    def __init__(self, world: SwarmWorld, chunk_s: float) -> None:
         self.world, self.chunk_s = world, chunk_s
         self.id = world.rng.randbytes(16)
         self.swarm = Swarm(Random(self.id), lambda: self._wake_at(world.now_s))
@@ -65,7 +65,7 @@ class SwarmNode:
         assert self.swarm.deadline_s > now_s, "the timer is in a busy loop"
         self._wake_at(self.swarm.deadline_s)
 
-    def _send(self, peer: "SwarmNode", sent_s: float, arrive: Callable[[], None]) -> None:
+    def _send(self, peer: SwarmNode, sent_s: float, arrive: Callable[[], None]) -> None:
         link = self.links[peer.id]
         self.world.at(sent_s + DELAY_S, lambda: arrive() if self.links.get(peer.id) is link else None)
 
@@ -75,7 +75,7 @@ class SwarmNode:
         if spread and spread.state == WAITING and spread.offered:
             self.swarm.hold(spread, FETCHING, 0, keeps=True)
 
-    def _serve(self, asker: "SwarmNode", ask: AskPeer) -> None:
+    def _serve(self, asker: SwarmNode, ask: AskPeer) -> None:
         number, sent_s = self.swarm.serve(ask.content, ask.number), self.world.now_s
         if number is not None:
             spread = self.swarm.files[ask.content]
@@ -88,7 +88,7 @@ class SwarmNode:
         sent_s = self._answer_s[asker.id] = max(sent_s + SILENCE_S * is_lost, self._answer_s.get(asker.id, 0))
         self._send(asker, sent_s, partial(asker._receive, self, ask, number, is_lost))
 
-    def _receive(self, peer: "SwarmNode", ask: AskPeer, number: int | None, is_lost: bool) -> None:
+    def _receive(self, peer: SwarmNode, ask: AskPeer, number: int | None, is_lost: bool) -> None:
         asked = self.asked[peer.id]
         if not asked or asked[0] is not ask:
             return  # its data connection has ended

@@ -165,7 +165,7 @@ class ThinPipe(Pipe):
 class Endpoint:
     """One side of a connection. Its state is `hello`, then `ready`, then `up`, then `over`."""
 
-    def __init__(self, host: "Host", other: "Host", address: str, dial: "Dial | None" = None) -> None:
+    def __init__(self, host: Host, other: Host, address: str, dial: Dial | None = None) -> None:
         self.host = host
         self.address = address
         self.dialled = dial is not None
@@ -432,7 +432,7 @@ class Endpoint:
 class Dial:
     """Stands in for `Connector.dial`: an overdue dial is reported as failed, but may still become a link."""
 
-    def __init__(self, host: "Host", address: str, *, is_hint: bool = False) -> None:
+    def __init__(self, host: Host, address: str, *, is_hint: bool = False) -> None:
         self._host = host
         self._is_hint = is_hint
         self._address = address

@@ -154,22 +154,22 @@ class World:
 
     # --- the network ------------------------------------------------------------------------------------
 
-    def started(self, host: "Host") -> None:
+    def started(self, host: Host) -> None:
         self.hosts.append(host)
         self._living[host.address] = host
 
-    def ended(self, host: "Host") -> None:
+    def ended(self, host: Host) -> None:
         del self._living[host.address]
 
     def addresses_changed(self) -> None:
         """Call this after running hosts have got other machines."""
         self._living = {host.address: host for host in self.living()}
 
-    def living(self) -> "list[Host]":
+    def living(self) -> list[Host]:
         """Return all running nodes, in the order of their start."""
         return list(self._living.values())
 
-    def host_at(self, address: str) -> "Host | None":
+    def host_at(self, address: str) -> Host | None:
         return self._living.get(address)
 
     def passes(self, source: str, target: str) -> bool:
@@ -188,7 +188,7 @@ class World:
             return 0.0
         return sum(self.bottlenecks[way].delay_s(self.now_s) for way in ((source, target), (target, source)))
 
-    def beacon(self, sender: "Host") -> None:
+    def beacon(self, sender: Host) -> None:
         """Deliver a beacon to all nodes that the network reaches. It may be lost, arrive twice, or overtake
         others."""
         if not self.multicast:

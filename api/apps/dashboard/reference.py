@@ -61,7 +61,7 @@ def _declared(app: QuartTrio, rule: Rule) -> Operation:
     return declared
 
 
-def routes_of(app: QuartTrio, policies: Policies) -> Iterator["Route"]:
+def routes_of(app: QuartTrio, policies: Policies) -> Iterator[Route]:
     from api.openapi.document import Route, openapi_path
 
     for rule in app.url_map.iter_rules():

@@ -126,7 +126,7 @@ def _fields(body: bytes) -> tuple[str, str]:
         name, password = fields["user_name"], fields["pwd"]
         if name.encode() and password.encode() and "/" not in name and name == name.strip():
             return name, password
-    except (ValueError, KeyError, AttributeError, RecursionError):
+    except ValueError, KeyError, AttributeError, RecursionError:
         pass
     raise SiteProblem(
         "001",

@@ -4,7 +4,7 @@ Neither sender repeats a request that got 400. So any JSON gives a message, and 
 """
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -23,8 +23,6 @@ _OBJECTS_MAX: Final = 100_000
 _MAP_ENTRIES_MAX: Final = 10_000
 
 _NULL: Final = msgspec.Raw(b"null")
-
-_Value = TypeVar("_Value")
 
 
 class _Alert(msgspec.Struct, gc=False):
@@ -141,10 +139,10 @@ def _text(raw: msgspec.Raw) -> str:
     return (_read(raw, _TEXT) or "").strip()
 
 
-def _read(raw: msgspec.Raw, decoder: msgspec.json.Decoder[_Value]) -> _Value | None:
+def _read[Value](raw: msgspec.Raw, decoder: msgspec.json.Decoder[Value]) -> Value | None:
     try:
         return decode_json(bytes(raw), decoder)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

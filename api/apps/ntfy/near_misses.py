@@ -31,5 +31,5 @@ def _field_names(body: bytes) -> list[str] | None:
     """Return the names of a JSON object in lower case, or None for any other body."""
     try:
         return [name.lower() for name in decode_json(body, _OBJECT)]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None

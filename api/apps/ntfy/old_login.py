@@ -32,6 +32,6 @@ def _keys(body: bytes) -> set[str]:
         return set()
     try:
         keys = json.loads(text, strict=False)
-    except (ValueError, RecursionError):  # a quote in the password, or quotes that a shell has removed
+    except ValueError, RecursionError:  # a quote in the password, or quotes that a shell has removed
         keys = _KEY.findall(text)
     return {key.lower() for key in keys}

@@ -4,7 +4,7 @@ ntfy runs Go templates. Here a template only looks up values, so its cost is bou
 """
 
 import re
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -45,8 +45,6 @@ _DISALLOWED: Final = re.compile(r"-?\s*(call|template|define)\b")
 _DATA = msgspec.json.Decoder[object](float_hook=lambda text: msgspec.Raw(text.encode()))
 _VALID = msgspec.json.Decoder(msgspec.Raw)
 
-_Value = TypeVar("_Value")
-
 
 class _Index(NamedTuple):
     """An argument of `index`. Unlike a field's name, it fails on a value that cannot have it."""
@@ -84,7 +82,7 @@ def apply_template(params: NtfyParams, body: bytes, content_type: str) -> NtfyPa
     return NtfyParams({}, {}, fields, params.notes)
 
 
-def _parse(body: bytes, decoder: msgspec.json.Decoder[_Value]) -> _Value:
+def _parse[Value](body: bytes, decoder: msgspec.json.Decoder[Value]) -> Value:
     try:
         return parse_json(body, decoder)
     except Problem as problem:

@@ -114,7 +114,7 @@ class Subscriptions:
             for name in self.names(is_pattern):
                 self.remove(name, is_pattern)
 
-    def snapshot(self) -> "Subscriptions":
+    def snapshot(self) -> Subscriptions:
         """Return a copy for `heads` that does not count as a subscriber, and has no watch."""
         copy = Subscriptions(SubscriberCounts(), self._address)
         copy._channels, copy._patterns = self._channels.copy(), self._patterns.copy()

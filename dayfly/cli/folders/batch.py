@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from typing import Literal, TypeVar
+from typing import Literal
 
 from dayfly.client import FileProgress
 from dayfly.client.transfer import OnFileProgress
@@ -14,8 +14,6 @@ from dayfly.client.transfer import OnFileProgress
 WORKERS = 4
 
 _DRAW_S = 0.1
-
-_T = TypeVar("_T")
 
 
 class FileWorkers:
@@ -34,12 +32,12 @@ class FileWorkers:
         self._finished = 0
         self._running: dict[str, int] = {}
 
-    def run(
-        self, work: Callable[[str, OnFileProgress], _T], workers: int = WORKERS
-    ) -> Iterator[tuple[str, _T | Exception]]:
+    def run[T](
+        self, work: Callable[[str, OnFileProgress], T], workers: int = WORKERS
+    ) -> Iterator[tuple[str, T | Exception]]:
         """Yield each name with its result or error. No more work begins once the iterator is closed."""
         waiting = deque(self._sizes)
-        results = SimpleQueue[tuple[str, _T | Exception]]()
+        results = SimpleQueue[tuple[str, T | Exception]]()
 
         def serve() -> None:
             with suppress(IndexError):
@@ -59,7 +57,7 @@ class FileWorkers:
         finally:
             waiting.clear()
 
-    def _attempt(self, work: Callable[[str, OnFileProgress], _T], name: str) -> _T | Exception:
+    def _attempt[T](self, work: Callable[[str, OnFileProgress], T], name: str) -> T | Exception:
         def move(progress: FileProgress) -> None:
             if progress.step == self._step:
                 self._running[name] = min(progress.done, self._sizes[name])
@@ -69,7 +67,7 @@ class FileWorkers:
         except Exception as error:
             return error
 
-    def _next(self, results: SimpleQueue[_T]) -> _T:
+    def _next[T](self, results: SimpleQueue[T]) -> T:
         while True:
             try:
                 return results.get(timeout=_DRAW_S)

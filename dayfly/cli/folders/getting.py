@@ -161,7 +161,7 @@ class _Downloads:
             transfer.address = address
             try:
                 view = transfer.availability(file.id)
-            except (NodeRefused, NodeUnreachable):
+            except NodeRefused, NodeUnreachable:
                 continue
             # In a large cluster, a node behind the peers may have the file without anybody saying so.
             if not view.chunks_lost or (view.nodes_unlisted and len(view.nodes) > 1):
@@ -308,7 +308,7 @@ def _twins(names: Iterable[str]) -> dict[str, str]:
 def _is_same(one: Path, other: Path) -> bool:
     try:
         return os.path.samestat(one.lstat(), other.lstat())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
 
 

@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from dayfly.client.http.policy import Patience, RequestError
 from dayfly.client.transport import keep_trying
@@ -10,10 +9,8 @@ from dayfly.client.transport import keep_trying
 RETRY_S = 30.0
 _PAUSE_S = 0.5
 
-_Answer = TypeVar("_Answer")
 
-
-def with_retries(send: Callable[[], _Answer], tell: Callable[[str], None]) -> _Answer:
+def with_retries[Answer](send: Callable[[], Answer], tell: Callable[[str], None]) -> Answer:
     """Return what `send` returns, or raise its last error. `send` must be safe to repeat."""
     first_error_s: float | None = None
 

@@ -85,7 +85,7 @@ def run(command: Sequence[str]) -> CommandResult:
     return _outcome(code, pumps, tail)._replace(run_time_s=run_time_s)
 
 
-def _outcome(code: int, pumps: Sequence["_Pump"], tail: "_Tail") -> CommandResult:
+def _outcome(code: int, pumps: Sequence[_Pump], tail: _Tail) -> CommandResult:
     # Writing to the file itself, the command would have noticed a full disk.
     for pump in pumps:
         if pump.error:
@@ -123,7 +123,7 @@ def _not_started(program: str, error: OSError) -> CommandResult:
     return CommandResult(code, reason, is_own=True)
 
 
-def _start(words: Sequence[str]) -> "subprocess.Popen[bytes]":
+def _start(words: Sequence[str]) -> subprocess.Popen[bytes]:
     stderr = subprocess.STDOUT if _has_one_log() else subprocess.PIPE
     # It stays in our process group and keeps inherited descriptors, as if the shell had started it.
     return subprocess.Popen(  # noqa: S603 - the user's own command
@@ -167,7 +167,7 @@ def _callers_environment() -> dict[str, str]:
 
 
 @contextmanager
-def _forwarding_signals() -> Generator[tuple[list["subprocess.Popen[bytes]"], list[int]]]:
+def _forwarding_signals() -> Generator[tuple[list[subprocess.Popen[bytes]], list[int]]]:
     """Yield a list to put the child into, and the signals that came before it."""
     children: list[subprocess.Popen[bytes]] = []
     early: list[int] = []

@@ -155,7 +155,7 @@ def _check_installable() -> None:
     for_writing(config_folder())
 
 
-def _finish(manager: "Manager") -> None:
+def _finish(manager: Manager) -> None:
     from dayfly.cli.service.texts import ServiceError
 
     try:
@@ -276,7 +276,7 @@ def status(inbox: bool) -> None:
     )
 
 
-def _installed(inbox: bool) -> "Manager":
+def _installed(inbox: bool) -> Manager:
     """Return the manager of the inbox or of the node. Exit if that service is not installed."""
     from dayfly.cli.service.inbox_service import inbox_manager
     from dayfly.cli.service.node_service import node_manager
@@ -292,7 +292,7 @@ def _installed(inbox: bool) -> "Manager":
     return manager
 
 
-def _inbox_status(manager: "Manager") -> None:
+def _inbox_status(manager: Manager) -> None:
     from dayfly.cli.service.inbox_service import current_status
 
     if (now := current_status()) is None or now.trouble:

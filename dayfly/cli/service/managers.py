@@ -8,7 +8,6 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from dayfly.cli.clock import now_ms
 from dayfly.cli.service import texts
@@ -20,7 +19,6 @@ from storage.data_dir import replace_file
 
 POLL_S = 0.1
 
-_T = TypeVar("_T")
 
 _AT_LOGIN = "It starts at each login."
 
@@ -84,7 +82,7 @@ def manager_of(service: Service, ask_to_stop: Callable[[], None]) -> Manager:
     return Launchd(service) if kind == "launchd" else Systemd(service)
 
 
-def install_checked(manager: Manager, start: Callable[[], _T]) -> _T:
+def install_checked[T](manager: Manager, start: Callable[[], T]) -> T:
     """Install or restart a service. `start` registers and starts it, and raises unless the service works.
 
     A first installation that fails is undone. A later one stays, stopped until the next login.

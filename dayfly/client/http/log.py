@@ -45,7 +45,7 @@ def may_log_change() -> bool:
 
 
 @cache
-def _nodes_logger() -> "Logger":
+def _nodes_logger() -> Logger:
     import logging
 
     logger = logging.getLogger("dayfly.client.nodes")

@@ -150,7 +150,7 @@ class _Reader(io.RawIOBase):
             self._sock.plain.settimeout(0)
             while count < len(buffer) and (more := self._sock.plain.recv_into(buffer[count:])):
                 count += more
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             pass
         except OSError as error:  # The system reports it only once, and the caller must get the bytes first.
             self._error = error

@@ -36,7 +36,7 @@ def _load(ca: Path | None, version: Hashable) -> ssl.SSLContext:
 def _file_version(path: Path | str) -> Hashable:
     try:
         found = os.stat(path)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if stat.S_ISFIFO(found.st_mode):  # A pipe can be read only once.
         return found.st_ino

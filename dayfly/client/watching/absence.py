@@ -82,7 +82,7 @@ class Absence:
 def _checkpoint_ms(checkpoint: str) -> int:
     try:
         version, _, cutoff_ms = _CHECKPOINT_HEAD.unpack_from(urlsafe_b64decode(checkpoint + "=="))
-    except (ValueError, struct.error):
+    except ValueError, struct.error:
         return 0
     return int(cutoff_ms) if version == 1 else 0
 

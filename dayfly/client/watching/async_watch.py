@@ -1,7 +1,7 @@
 """The watches for asyncio and trio. They wait in the event loop, and then take what has arrived."""
 
 from collections.abc import AsyncIterator
-from typing import Self, TypeVar
+from typing import Self
 
 from dayfly.client.event_loop import raise_if_cancelled, wait_for
 from dayfly.client.progress import Delivery, WatchState
@@ -10,10 +10,8 @@ from dayfly.client.watching.value_watch import Change, ValueWatch
 from dayfly.client.watching.watch import BaseWatch, Watch
 from node.schema.records import ReceivedRecord
 
-Item = TypeVar("Item")
 
-
-class BaseAsyncWatch(AsyncIterator[Item]):
+class BaseAsyncWatch[Item](AsyncIterator[Item]):
     """What `AsyncWatch` and `AsyncValueWatch` share."""
 
     def __init__(self, watch: BaseWatch[Item]) -> None:

@@ -18,7 +18,6 @@ import time
 from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import closing, contextmanager, suppress
-from typing import Generic, TypeVar
 
 from node.http_client.errors import DayflyError
 
@@ -29,10 +28,8 @@ WAIT_SLICE_S = 0.5
 # and then with a timeout of 0 would fall ever further behind.
 TIMEOUT_MIN_S = 0.01
 
-_T = TypeVar("_T")
 
-
-class Prefetch(Generic[_T]):
+class Prefetch[T]:
     """Reads `batches()` in a daemon thread, which starts at the first `poll`.
 
     Args:
@@ -40,10 +37,10 @@ class Prefetch(Generic[_T]):
         interrupt: makes the iterator end soon. `close` calls it, from any thread.
     """
 
-    def __init__(self, batches: Callable[[], Generator[list[_T]]], interrupt: Callable[[], None]) -> None:
+    def __init__(self, batches: Callable[[], Generator[list[T]]], interrupt: Callable[[], None]) -> None:
         self._batches = batches
         self._interrupt = interrupt
-        self._slot: list[_T] | None = None
+        self._slot: list[T] | None = None
         self._error: BaseException | None = None
         self._is_closed = False
         self._is_wanted = False  # The program has asked for a batch, and has not taken it yet.
@@ -55,7 +52,7 @@ class Prefetch(Generic[_T]):
         self._calls: deque[Callable[[], None]] = deque()
 
     @property
-    def _requests(self) -> "queue.SimpleQueue[None]":
+    def _requests(self) -> queue.SimpleQueue[None]:
         """The queue that wakes the thread of this process."""
         return self._queues.setdefault(os.getpid(), queue.SimpleQueue())
 
@@ -103,7 +100,7 @@ class Prefetch(Generic[_T]):
                     woken.get(timeout=min(left_s, WAIT_SLICE_S))
         return True
 
-    def take(self, into: deque[_T]) -> bool:
+    def take(self, into: deque[T]) -> bool:
         """Move the batch to `into`, or return False at the end. Raises the iterator's error, once."""
         error = self._error
         if error is not None:

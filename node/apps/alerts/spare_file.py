@@ -150,7 +150,7 @@ def _is_delivered(record: Record) -> bool:
         return False
     try:
         msgspec.json.decode(record.raw, type=Delivered)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

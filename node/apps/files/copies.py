@@ -14,7 +14,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
-from typing import TypeVar, TypeVarTuple
 
 import trio
 
@@ -41,10 +40,6 @@ DISK_THREADS_MAX = 8
 
 # Blobs that are recovered or deleted in one hand-off to a thread.
 HAND_OFF_BLOBS = 250
-
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
-_Arguments = TypeVarTuple("_Arguments")
 
 
 @dataclass(slots=True, eq=False)
@@ -107,7 +102,9 @@ class Copies:
         self._trash: deque[Callable[[], None]] = deque()
         self._trash_wakeup = Wakeup()
 
-    async def on_disk(self, work: Callable[[*_Arguments], _Result], *arguments: *_Arguments) -> _Result:
+    async def on_disk[*Arguments, Result](
+        self, work: Callable[[*Arguments], Result], *arguments: *Arguments
+    ) -> Result:
         return await trio.to_thread.run_sync(work, *arguments, limiter=self._threads)
 
     @contextmanager
@@ -516,7 +513,7 @@ class Copies:
         self.blob_store.release(content.reservation)
 
 
-def _each(work: Callable[[_Item], _Result], items: Sequence[_Item]) -> list[_Result]:
+def _each[Item, Result](work: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
     return [work(item) for item in items]
 
 

@@ -50,7 +50,7 @@ class StoredIndex(msgspec.Struct, frozen=True):
     index: FolderIndex
     removed: dict[str, int]
 
-    def without(self, prefix: str) -> "StoredIndex":
+    def without(self, prefix: str) -> StoredIndex:
         """Return the index without all that is below `prefix`."""
         index = self.index
         below = prefix.removeprefix(self.prefix)

@@ -103,6 +103,6 @@ def _damaged(chunks: Iterable[tuple[Content, Blob, int]]) -> Sequence[tuple[Cont
     for content, blob, number in chunks:
         try:
             blob.read_chunk(number)
-        except (Damaged, OSError):
+        except Damaged, OSError:
             found.append((content, number))
     return found

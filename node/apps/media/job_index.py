@@ -22,7 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
 from operator import attrgetter
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 from urllib.parse import quote, unquote
 
 import msgspec
@@ -134,7 +134,6 @@ class Cancel(msgspec.Struct, frozen=True, tag="stop"):
 
 
 JobFact = Claim | GaveUp | Encoded | Again | Cancel
-_Fact = TypeVar("_Fact")
 _DECODER: Final = msgspec.json.Decoder[JobFact](JobFact)
 
 
@@ -176,7 +175,7 @@ class Job:
             return record.key < self.video_key
         return (record.time_stamp, record.digest) < (self.time_stamp, self.video_key[8:])
 
-    def all(self, kind: type[_Fact]) -> list[_Fact]:
+    def all[Fact](self, kind: type[Fact]) -> list[Fact]:
         return [fact for fact in self.facts.values() if isinstance(fact, kind)]
 
 

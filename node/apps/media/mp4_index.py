@@ -57,7 +57,7 @@ def read_index(head: bytes) -> Mp4Index:
             size, ticks = struct.unpack_from(">II4x", head, start + layout.size + 12 * number)
             segments.append(Segment(position, size, ticks / timescale))
             position += size
-    except (struct.error, IndexError, ZeroDivisionError):
+    except struct.error, IndexError, ZeroDivisionError:
         raise ValueError("the index is missing or damaged") from None
     if not any(segment.duration_s for segment in segments):
         raise ValueError("the index is empty")

@@ -18,7 +18,7 @@ from tests.releases.wheels import unpack
 
 def tables(
     names: Sequence[str], systems: Sequence[str], *, rounds: int, jobs: int, keep: Path | None
-) -> Generator[tuple[str, list[Case]], None, None]:
+) -> Generator[tuple[str, list[Case]]]:
     """Start all runs. Yield a title for each scenario, and cases that wait for its results."""
     release = shared_folder() / "release"
     if any("release" in system for system in systems):

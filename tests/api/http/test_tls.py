@@ -46,7 +46,7 @@ class TlsClient:
         self.buffer = b""
         self.stream: trio.SSLStream[trio.SocketStream]
 
-    async def __aenter__(self) -> "TlsClient":
+    async def __aenter__(self) -> TlsClient:
         """Connect and finish the TLS handshake."""
         self.stream = await trio.open_ssl_over_tcp_stream(
             "127.0.0.1", self._port, ssl_context=self._context, https_compatible=True

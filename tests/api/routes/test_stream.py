@@ -307,7 +307,7 @@ async def test_a_client_that_did_not_read_can_continue_without_loss(virtual_cloc
                 event = await lines.event()
                 seen.append(event["id"])
                 cursor = event["cursor"]
-        except (AssertionError, ValueError):
+        except AssertionError, ValueError:
             pass
         rest = await it.stream(f"?since={cursor}" if cursor else "?since=all")
         seen += [e["id"] for e in await rest.events(len(made) - len(seen))]

@@ -68,7 +68,7 @@ class Exchange:
         self.need: list[bytes] = []
         self._client, self._server = client, server
 
-    def run(self, rounds_max: int) -> "Exchange":
+    def run(self, rounds_max: int) -> Exchange:
         """Exchange messages until the first side is done. Fail if this takes more than `rounds_max`
         rounds.
         """

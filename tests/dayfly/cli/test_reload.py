@@ -187,7 +187,7 @@ def is_parsed(der):
     """Ask the installed `cryptography`, because version 48 still tolerates the NULL parameters."""
     try:
         x509.load_der_x509_certificate(der)
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return False
     return True
 

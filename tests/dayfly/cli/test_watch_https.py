@@ -23,7 +23,7 @@ ENDS = [signal.SIGKILL, signal.SIGTERM] if os.environ.get("DAYFLY_TEST_LONG") el
 
 
 @contextlib.contextmanager
-def watch_command(out: Path, *arguments: str) -> Generator["subprocess.Popen[bytes]"]:
+def watch_command(out: Path, *arguments: str) -> Generator[subprocess.Popen[bytes]]:
     """Run `dayfly watch` and append all its output to `out`."""
     with out.open("ab") as said:
         process = subprocess.Popen(

@@ -14,7 +14,7 @@ from tests.processes import ROOT, NodeProcess, wait_until
 class Watching:
     """A running `dayfly watch`. `out` and `err` are files with its output."""
 
-    def __init__(self, process: "subprocess.Popen[bytes]", out: Path, err: Path) -> None:
+    def __init__(self, process: subprocess.Popen[bytes], out: Path, err: Path) -> None:
         self.process = process
         self.out = out
         self.err = err

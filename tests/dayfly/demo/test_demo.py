@@ -42,7 +42,7 @@ def wait_gone(pids: list[int], timeout_s: float = STOP_TIMEOUT_S) -> None:
     wait_until(lambda: not any(map(is_alive, pids)), f"none of the processes {pids} is running", timeout_s)
 
 
-def run(*arguments: str, **environment: str) -> "subprocess.CompletedProcess[str]":
+def run(*arguments: str, **environment: str) -> subprocess.CompletedProcess[str]:
     """Run a demo that ends without being stopped."""
     command = demo_command(free_port(count=8), *arguments)
     env = demo_environment() | environment

@@ -6,4 +6,4 @@ def ends_with(house, *beginnings, forgotten=()):
     house.promises.check_end(forgotten)
     said = sorted(house.said())
     assert len(said) == len(beginnings), said
-    assert all(map(str.startswith, said, sorted(beginnings))), said
+    assert all(map(str.startswith, said, sorted(beginnings), strict=True)), said

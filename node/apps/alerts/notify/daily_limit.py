@@ -86,7 +86,7 @@ class DailyLimit(NamedTuple):
     used: int
 
     @classmethod
-    def of(cls, counts: Iterable[DailyCount], wall_ms: int) -> "DailyLimit":
+    def of(cls, counts: Iterable[DailyCount], wall_ms: int) -> DailyLimit:
         limited = [count for count in counts if count.is_limited]
         heartbeats = sum(count.heartbeats for count in limited)
         return cls(REQUESTS_MAX - heartbeats, sum(count.today(wall_ms) for count in limited))

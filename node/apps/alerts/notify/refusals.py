@@ -59,7 +59,7 @@ def reason_in(body: bytes, url: str) -> str:
     if text.startswith(("{", "[")):
         try:
             text = _text_in(json.loads(text))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return ""
     return masked(text, url)
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from itertools import groupby
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import asdict
 
@@ -17,10 +17,9 @@ TEXT_CHARS_MAX: Final = 200
 _NAMED_MAX: Final = 3
 
 _ORDER: Final = {"failed": 0, "down": 0, "failing": 0, "late": 1}
-_Row = TypeVar("_Row", CheckStatus, MachineStatus, DestinationStatus)
 
 
-def bad_first(rows: Iterable[_Row]) -> list[_Row]:
+def bad_first[Row: (CheckStatus, MachineStatus, DestinationStatus)](rows: Iterable[Row]) -> list[Row]:
     return sorted(rows, key=lambda row: (_ORDER.get(row.state, 2), row.name))
 
 

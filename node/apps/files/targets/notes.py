@@ -176,7 +176,7 @@ def read_notes(path: Path) -> tuple[dict[str, str], list[Note]]:
                         notes.append(msgspec.json.decode(line, type=Note))
                     else:
                         targets = msgspec.json.decode(line, type=_Header).targets
-                except (ValueError, msgspec.DecodeError):
+                except ValueError, msgspec.DecodeError:
                     damaged += line.endswith(b"\n")
     except FileNotFoundError:
         pass

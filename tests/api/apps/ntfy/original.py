@@ -22,7 +22,7 @@ _UNLIMITED = (
 @contextlib.contextmanager
 def ntfy_server(
     *options: str, attachments: bool = False, host: str = "127.0.0.1", in_memory: bool = False
-) -> Generator[NodeProcess, None, None]:
+) -> Generator[NodeProcess]:
     """Run the server without rate limits.
 
     With `in_memory`, it keeps messages like a node without a data directory. Send one request at a time then:
