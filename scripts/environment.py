@@ -121,7 +121,7 @@ def _usable_version() -> str | None:
     numbers = tuple(map(int, version.split(".")))
     # If the user has set PYTHON, `.venv` must have the same version. Otherwise any version that is new enough
     # will do.
-    suits = numbers[:2] == sys.version_info[:2] if os.environ.get("PYTHON") else numbers >= (3, 11)
+    suits = numbers[:2] == sys.version_info[:2] if os.environ.get("PYTHON") else numbers >= (3, 15)
     return version if suits else None
 
 
@@ -153,13 +153,13 @@ def _step(name: str, command: list[str]) -> None:
 
 def _hint(written: str) -> str:
     if "ensurepip" in written or "No module named venv" in written:
-        return "This Python lacks venv. On Debian and Ubuntu: apt install python3-venv"
+        return "This Python lacks venv. On Debian and Ubuntu: apt install python3.15-venv"
     if "THESE PACKAGES DO NOT MATCH THE HASHES" in written:
         return "A package differs from the one in the lock file. Do not use this package index."
     if "Failed building wheel" in written:
         return (
             "A package has no wheel for this machine, so it needs a C compiler.\n"
-            "On Debian and Ubuntu: apt install build-essential python3-dev libffi-dev\n"
+            "On Debian and Ubuntu: apt install build-essential python3.15-dev libffi-dev\n"
             "If the package is cryptography, it also needs Rust; see docs/install.md."
         )
     if f"Permission denied: '{VENV}" in written:

@@ -10,20 +10,20 @@ python=$root/.venv/bin/python
 
 # Print the name of the first Python that is new enough. If the user has set $PYTHON, try only that one.
 find_python() {
-    [ -n "${PYTHON:-}" ] && set -- "$PYTHON" || set -- python3 python3.15 python3.14 python3.13 python3.12 python3.11
+    [ -n "${PYTHON:-}" ] && set -- "$PYTHON" || set -- python3 python3.15
     seen=
     for candidate in "$@"; do
         version=$("$candidate" -c 'import sys; print("%d.%d.%d" % sys.version_info[:3])' 2>/dev/null) || continue
         case $version in
-            3.[0-9].* | 3.10.* | [0-2].*) seen="$seen $candidate is $version;" ;;
+            3.[0-9].* | 3.1[0-4].* | [0-2].*) seen="$seen $candidate is $version;" ;;
             *)
                 printf '%s\n' "$candidate"
                 return
                 ;;
         esac
     done
-    printf 'Dayfly needs Python 3.11 or newer; looked for %s; found:%s\n' "$*" "${seen:- none}" >&2
-    printf 'Install a newer Python, or name one: PYTHON=/path/to/python3.12 %s\n' "$0" >&2
+    printf 'Dayfly needs Python 3.15 or newer; looked for %s; found:%s\n' "$*" "${seen:- none}" >&2
+    printf 'Install it, as with `uv python install 3.15`, or name one: PYTHON=/path/to/python3.15 %s\n' "$0" >&2
     return 1
 }
 

@@ -1,6 +1,12 @@
-"""Wine 8 does not know SIO_BSP_HANDLE_SELECT, which trio asks for once at its start (WinError 10045)."""
+"""Make up for what Wine 8 lacks."""
 
-import trio._core._io_windows as io
+import sys
 
+# `platform` asks WMI, and Wine aborts. Without this module, it asks in other ways.
+sys.modules["_wmi"] = None
+
+import trio._core._io_windows as io  # noqa: E402
+
+# Wine does not know SIO_BSP_HANDLE_SELECT, which trio asks for once at its start (WinError 10045).
 ask = io._get_underlying_socket
 io._get_underlying_socket = lambda sock, which=None: ask(sock)

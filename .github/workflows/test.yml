@@ -14,16 +14,12 @@ jobs:
   quick:
     runs-on: ubuntu-latest
     timeout-minutes: 30
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.12", "3.14"]
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v6
+      - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
-      # A quick test may skip here: the user is not root, and some tests cannot run on Python 3.12.
+          python-version: "3.15"
+      # A quick test may skip here, because the user is not root.
       - run: CI=false ./scripts/test
 
   all:
@@ -44,12 +40,15 @@ jobs:
           - --all simulators
           - --tools
     container:
-      image: node:22-bookworm # This is Debian with git and Node.js.
+      image: python:3.15-bookworm # This is Debian with git and Python.
       options: --privileged --init # The tests make network namespaces and mount small disks.
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # Heavy tests build earlier releases from their commits.
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --system --add safe.directory '*'
       - run: .ci/run ${{ matrix.arguments }}

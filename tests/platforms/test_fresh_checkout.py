@@ -1,18 +1,16 @@
-"""The README's two commands, in a fresh copy of the checkout, with the Pythons that people have.
-
-These Pythons come from conda-forge. They are built against old kernel headers, so they lack some constants.
-"""
+"""The README's two commands, in a fresh copy of the checkout."""
 
 import os
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from tests.dayfly.demos import demo_command
-from tests.foreign import TOOLS, need
+from tests.foreign import need
 from tests.platforms.bare import bare_machine
 from tests.platforms.main_job import Machine, main_job
 from tests.processes import ROOT, free_port, wait_until
@@ -20,9 +18,6 @@ from tests.programs import Program, running
 from validator.md5 import sign
 
 pytestmark = pytest.mark.usefixtures("package_index")
-
-OF_UBUNTU = "3.12.3"
-"""Ubuntu 24.04 stays at this version."""
 
 FOLDER = Path("Zoë Projects/dayfly-main (1)")
 """Where the copy lies. A test that puts such a path into a shell line without quotes fails."""
@@ -39,14 +34,6 @@ def copy_checkout(home: Path) -> Path:
     left_out = shutil.ignore_patterns(".git", ".venv", ".*_cache", ".hypothesis", "__pycache__")
     checkout = shutil.copytree(ROOT, home / FOLDER, ignore=left_out)
     (checkout / "dayfly.toml").unlink(missing_ok=True)  # A developer's own settings are not in a fresh clone.
-    return checkout
-
-
-def set_up(home: Path, version: str) -> Path:
-    """Copy the checkout, and let `scripts/test` install its packages for this Python."""
-    need(python := TOOLS / "pythons" / version / "bin" / "python")
-    checkout = copy_checkout(home)
-    run(checkout / "scripts/test", "--version", PYTHON=str(python))
     return checkout
 
 
@@ -87,17 +74,20 @@ def carry_a_post(launch: Program, port: int, *prefix: object) -> None:
 
 @pytest.fixture(scope="module")
 def checkout(package_index, tmp_path_factory):
-    return set_up(tmp_path_factory.mktemp("home"), OF_UBUNTU)
+    """Copy the checkout, and let `scripts/test` install its packages."""
+    checkout = copy_checkout(tmp_path_factory.mktemp("home"))
+    run(checkout / "scripts/test", "--version", PYTHON=sys.executable)
+    return checkout
 
 
 @pytest.mark.heavy
 @pytest.mark.timeout(WHOLE_RUN_S)
-def test_the_quick_tests_pass_with_the_python_of_ubuntu(checkout, show_counts):
+def test_the_quick_tests_pass(checkout, show_counts):
     show_counts(run(checkout / "scripts/test", "--only", "tests", **DEAD_PROXY))
 
 
 @pytest.mark.heavy
-def test_a_launch_carries_a_post_with_the_python_of_ubuntu(checkout):
+def test_a_launch_carries_a_post(checkout):
     options = demo_command(port := free_port(count=8), "--json")
     with running(checkout / "scripts/launch", *options[options.index("demo") + 1 :], **DEAD_PROXY) as launch:
         carry_a_post(launch, port)
@@ -106,16 +96,9 @@ def test_a_launch_carries_a_post_with_the_python_of_ubuntu(checkout):
 
 
 @pytest.mark.heavy
-def test_the_main_job_with_the_python_of_ubuntu(checkout, tmp_path):
+def test_the_main_job(checkout, tmp_path):
     with Machine([checkout / "scripts/dayfly"], tmp_path, os.environ | {"HOME": str(tmp_path)}) as machine:
         main_job(machine)
-
-
-@pytest.mark.release
-@pytest.mark.timeout(WHOLE_RUN_S)
-@pytest.mark.parametrize("version", ["3.11", "3.13", "3.14", "3.15"])
-def test_the_quick_tests_pass_with_each_other_python(tmp_path, version, show_counts):
-    show_counts(run(set_up(tmp_path, version) / "scripts/test", "--only", "tests", **DEAD_PROXY))
 
 
 @pytest.mark.release

@@ -19,7 +19,7 @@ from tests.processes import ROOT
 NOBODY = 65534
 IS_ROOT = os.geteuid() == 0
 AS_USER = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"] if IS_ROOT else []
-PYTHON = "/usr/bin/python3" if IS_ROOT else sys.executable  # root's own may lie in root's home
+PYTHON = Path(sys.executable).resolve()  # .venv may lie in root's home
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def wheel(home: Path) -> str:
 def test_it_installs_and_does_the_main_job(home: Path, source) -> None:
     need("git", PYTHON, *AS_USER[:1])
     requirement = source(home)
-    shutil.copytree(Path(find_spec("pip").origin).parent, home / "pip")  # Debian's Python may have none
+    shutil.copytree(Path(find_spec("pip").origin).parent, home / "pip")  # the new venv has none
     if IS_ROOT:
         subprocess.run(["chown", "-R", f"{NOBODY}:{NOBODY}", home], check=True)
     dropped = ("DAYFLY_", "XDG_", "PYTHON")

@@ -30,25 +30,24 @@ def uv(package_index: None, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder / "bin" / "uv"
 
 
-def resolve(uv: Path, machine: str, python: str, *arguments: str) -> set[str]:
+def resolve(uv: Path, machine: str, *arguments: str) -> set[str]:
     command = [uv, "pip", "compile", "--no-header", "--no-annotate", "--python", sys.executable]
-    command += ["--python-platform", machine, "--python-version", python, *arguments]
+    command += ["--python-platform", machine, "--python-version", "3.15", *arguments]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     return set(done.stdout.split())
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14"])
 @pytest.mark.parametrize("machine", MACHINES)
 @pytest.mark.parametrize(
     "source", ["pyproject.toml --extra s3 --extra mqtt --extra amqp --extra notify", "requirements-s3.lock"]
 )
-def test_the_newest_allowed_versions_have_wheels(uv: Path, source: str, machine: str, python: str) -> None:
+def test_the_newest_allowed_versions_have_wheels(uv: Path, source: str, machine: str) -> None:
     """pip takes the newest version even if only an older one has a wheel, so both answers must agree.
 
     uv also obeys our `constraint-dependencies`, which pip does not read. So for an Intel Mac, this says
     nothing about a plain `pip install .`, which needs `--prefer-binary` there.
     """
-    wheels = resolve(uv, machine, python, *source.split(), "--only-binary", ":all:")
+    wheels = resolve(uv, machine, *source.split(), "--only-binary", ":all:")
     assert any(pin.startswith("cryptography==") for pin in wheels)
-    assert wheels == resolve(uv, machine, python, *source.split())
+    assert wheels == resolve(uv, machine, *source.split())

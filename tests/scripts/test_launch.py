@@ -239,7 +239,7 @@ def test_a_clone_by_git_for_windows_has_the_same_bytes_and_its_scripts_start(tmp
     origin, clone = git_url(tmp_path).removeprefix("git+"), tmp_path / "clone"
     subprocess.run(["git", "clone", "--quiet", "-c", "core.autocrlf=true", origin, clone], check=True)
     assert run([clone / "scripts/test", "--help"]).returncode == 0
-    assert "needs Python 3.11" in run([clone / "scripts/launch"], PYTHON="/nonexistent").stderr
+    assert "needs Python 3.15" in run([clone / "scripts/launch"], PYTHON="/nonexistent").stderr
     names = subprocess.check_output(["git", "ls-files", "-z"], cwd=clone, text=True).split("\0")[:-1]
     assert filecmp.cmpfiles(ROOT, clone, names, shallow=False) == (names, [], [])
 
@@ -273,7 +273,7 @@ def test_a_package_that_cannot_be_compiled_names_the_compiler(checkout: Path) ->
     assert "Check the network" not in ended.stderr
 
 
-@pytest.mark.parametrize("version", ["2.7.18", "3.9.18", "3.10.0"])
+@pytest.mark.parametrize("version", ["2.7.18", "3.9.18", "3.11.2", "3.14.7"])
 def test_a_python_that_is_too_old_is_named(checkout: Path, version: str) -> None:
     """The message names the Python that was found and its version, and says what to do. Nothing is
     installed."""
@@ -282,9 +282,22 @@ def test_a_python_that_is_too_old_is_named(checkout: Path, version: str) -> None
     old.chmod(0o755)
     ended = prepare(checkout, PYTHON=str(old))
     assert ended.returncode == 1
-    assert "needs Python 3.11 or newer" in ended.stderr
+    assert "needs Python 3.15 or newer" in ended.stderr
     assert f"{old} is {version}" in ended.stderr
+    assert "uv python install 3.15" in ended.stderr
     assert not list((checkout / ".venv").glob(".dayfly-*"))
+
+
+@pytest.mark.heavy
+def test_a_venv_of_an_older_python_is_made_anew(checkout: Path) -> None:
+    with_own_packages(checkout)
+    (python := checkout / ".venv/bin/python").unlink()
+    python.write_text('#!/bin/sh\n[ "$2" = -c ] && echo 3.14.7\n')
+    python.chmod(0o755)
+    ended = prepare(checkout)
+    assert ended.returncode == 0, ended.stderr
+    assert python.is_symlink()
+    assert prepare(checkout).stderr == ""
 
 
 def test_test_explains_itself_and_refuses_what_it_does_not_know() -> None:
