@@ -155,8 +155,7 @@ def _callers_environment() -> dict[str, str]:
     try:
         at_start = os.fsdecode(Path("/proc/self/environ").read_bytes()).split("\0")
     except OSError:
-        # Before Python 3.15, only the C locale turns on the UTF-8 mode by itself (PEP 540).
-        if sys.flags.utf8_mode and "PYTHONUTF8" not in environment and sys.version_info < (3, 15):
+        if _has_coerced_the_locale():
             del environment["LC_CTYPE"]
         return environment
     del environment["LC_CTYPE"]
@@ -164,6 +163,18 @@ def _callers_environment() -> dict[str, str]:
         if variable.startswith("LC_CTYPE="):
             environment["LC_CTYPE"] = variable.removeprefix("LC_CTYPE=")
     return environment
+
+
+def _has_coerced_the_locale() -> bool:
+    """Ask the interpreter, which tells this only through its C API."""
+    try:
+        import ctypes  # needed only without /proc, as on macOS
+
+        get = ctypes.pythonapi["PyConfig_Get"]
+    except ImportError, AttributeError:  # The job must run also with a Python that was built without these.
+        return False
+    get.restype = ctypes.py_object
+    return bool(get(b"coerce_c_locale"))
 
 
 @contextmanager

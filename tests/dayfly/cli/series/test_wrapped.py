@@ -3,6 +3,7 @@
 import os
 import socket
 import subprocess
+import sys
 from contextlib import contextmanager
 
 import pytest
@@ -86,6 +87,22 @@ def test_the_job_gets_the_callers_environment(node, tmp_path, locale):
     job = ["sh", "-c", "env | sort; umask; echo $0"]
     wrapped = [ROOT / "scripts/dayfly", *expect(node.url, "same/env"), *job]
     assert subprocess.check_output(wrapped, **caller) == subprocess.check_output(job, **caller)
+
+
+WITHOUT_PROC = """
+from unittest import mock
+from dayfly.cli.series import wrapped
+
+with mock.patch.object(wrapped.Path, "read_bytes", side_effect=FileNotFoundError):
+    print(wrapped._callers_environment().get("LC_CTYPE"))
+"""
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("locale", [{}, {"LC_CTYPE": "C.UTF-8"}])
+def test_the_job_gets_the_callers_locale_also_without_proc(locale):
+    shown = subprocess.check_output([sys.executable, "-c", WITHOUT_PROC], env=locale, cwd=ROOT, text=True)
+    assert shown == f"{locale.get('LC_CTYPE')}\n"
 
 
 def test_one_log_file_keeps_the_order_of_both_streams(node, client, tmp_path):
