@@ -16,17 +16,17 @@ from api.http.http1 import GuardedH11
 
 
 @pytest.mark.parametrize(
-    ("name", "releases"),
+    ("name", "release"),
     [
-        ("hypercorn", ("0.18.0",)),
-        ("h11", ("0.16.",)),
-        ("quart", ("0.22.", "0.23.")),
-        ("quart-trio", ("0.12.", "0.13.")),
+        ("hypercorn", "0.18.0"),
+        ("h11", "0.16."),
+        ("quart", "0.23."),
+        ("quart-trio", "0.13."),
     ],
 )
-def test_the_bases_are_the_pinned_releases(name: str, releases: tuple[str, ...]) -> None:
+def test_the_bases_are_the_pinned_releases(name: str, release: str) -> None:
     """If this test fails, read the source of the new version before you change the list."""
-    assert version(name).startswith(releases)
+    assert version(name).startswith(release)
 
 
 @pytest.mark.parametrize(
