@@ -35,7 +35,8 @@ def _threaded[**P, T](
     """
 
     async def call(self: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return await in_thread(partial(getattr(self._client, name), *args, **kwargs))
+        blocking: Callable[P, T] = getattr(self._client, name)
+        return await in_thread(partial(blocking, *args, **kwargs))
 
     # `update_wrapper` would set `__wrapped__`, from which `unittest.mock` concludes that the method blocks.
     call.__name__ = name
