@@ -7,13 +7,9 @@ import codecs
 import mimetypes
 import re
 
-# Unknown to Python 3.11.
 _MORE_TYPES = {
-    ".webp": "image/webp",
-    ".m4a": "audio/mp4",
-    ".ogg": "audio/ogg",
-    ".flac": "audio/flac",
-    ".log": "text/plain",
+    ".log": "text/plain",  # unknown to Python
+    ".wav": "audio/wav",  # Python says audio/vnd.wave, which browsers do not know
 }
 
 _VIDEO_TYPES = {

@@ -33,6 +33,7 @@ def manifest(name, type):
         ("a.f4v", None, b"", "video/mp4"),
         ("a.3g2", "audio/3gpp2", b"", "video/3gpp2"),
         ("a.ogm", None, b"", "video/ogg"),
+        ("a.wav", None, b"", "audio/wav"),
         ("vite.config.mts", OCTETS, SCRIPT.encode(), "text/plain"),
         ("app.ts", "video/mp2t", SCRIPT.encode("utf-16"), "text/plain"),
         ("empty.mts", OCTETS, b"", "text/plain"),
