@@ -76,7 +76,6 @@ class ServedCertificate:
         return digests
 
     def _read_issuer_expiry(self) -> Expiry | None:
-        """Read the chain from the file, because `ssl` shows it only from Python 3.13 on."""
         from node.settings.self_signed import issuer_expiry  # most nodes do not need `cryptography`
 
         with suppress(OSError):

@@ -3,7 +3,6 @@
 import http.client
 import math
 import ssl
-import traceback
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import NamedTuple
@@ -127,7 +126,7 @@ class Endpoint:
 
         def ask() -> Answer:
             with closing(self._connection()) as connection:
-                _connect(connection)
+                connection.connect()
                 if connect_s < math.inf and not trio.from_thread.run_sync(is_in_time):
                     raise TimeoutError
                 self.has_connected = True
@@ -146,15 +145,6 @@ class Endpoint:
         if self._proxy is None:
             return http_connection(self._url, self._timeout_s, self._context)
         return proxy_connection(self._proxy, self._url, self._timeout_s, self._context)
-
-
-def _connect(connection: http.client.HTTPConnection) -> None:
-    try:
-        connection.connect()
-    except (OSError, http.client.HTTPException) as error:
-        # Python 3.11.2 leaves a proxy's refusal unclosed, so the traceback would keep the socket open.
-        traceback.clear_frames(error.__traceback__)
-        raise
 
 
 def _start_of(response: http.client.HTTPResponse, read_bytes: int, refusal_bytes: int) -> bytes:

@@ -64,7 +64,7 @@ def send_request(
         connection.connect()  # A failure to connect has no response.
     try:
         connection.request(method, path, body, headers)
-    except ConnectionError, ssl.SSLEOFError:  # Before Python 3.13, a write with TLS raises the second.
+    except ConnectionError, ssl.SSLEOFError:  # A write with TLS can raise the second.
         return False
     return True
 

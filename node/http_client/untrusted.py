@@ -2,7 +2,7 @@
 
 import ssl
 
-# From 3.13 on, Python verifies strictly by RFC 5280, so it refuses certificates that curl accepts.
+# Python verifies strictly by RFC 5280, so it refuses certificates that curl accepts.
 # The keys are OpenSSL's X509_V_ERR codes.
 _FIXES = {
     85: "issue it again with -addext authorityKeyIdentifier=keyid",

@@ -1,4 +1,4 @@
-"""Find the prefix that several ids or names share. Python 3.15 deprecates `os.path.commonprefix`."""
+"""Find the prefix that several ids or names share. `os.path.commonprefix` is deprecated."""
 
 from collections.abc import Iterable
 

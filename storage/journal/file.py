@@ -172,10 +172,8 @@ class JournalFile:
 
     def count(self, bound: bytes) -> tuple[int, int]:
         """Return how many rows lie below `bound`, and how many do not."""
-        # Python 3.12.0 to 3.12.3 take a numbered placeholder for a named one, and warn.
         counts = self._connection.execute(
-            "SELECT count(*) FILTER (WHERE key < ?), count(*) FILTER (WHERE key >= ?) FROM record",
-            (bound, bound),
+            "SELECT count(*) FILTER (WHERE key < ?1), count(*) FILTER (WHERE key >= ?1) FROM record", (bound,)
         ).fetchone()
         return int(counts[0]), int(counts[1])
 
@@ -337,7 +335,7 @@ class JournalFile:
             on_removed([key for key, _ in sizes if key <= last])
             return True
         if self._pragma("freelist_count") > max(FREE_PAGES_MAX, self._pragma("page_count") // 2):
-            # With `execute`, Python 3.11 takes only the statement's first step, which frees one page.
+            # `execute` would take only the statement's first step, which frees one page.
             self._connection.executescript("PRAGMA incremental_vacuum(256)")
             return True
         self.empty_log()

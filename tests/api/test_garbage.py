@@ -7,7 +7,6 @@ would keep its buffers and its TLS state for hours.
 import gc
 import socket
 import ssl
-import sys
 from collections import Counter
 from functools import partial
 from types import CellType, FunctionType
@@ -24,23 +23,6 @@ from node.core import Core
 from tests.api.live import handshake, live, post
 from tests.api.rawhttp import eventually, frame
 from tests.certificates import make_certificate
-
-
-def finished_generators_keep_their_caller():
-    """Ask the interpreter, because that differs between the patch releases of 3.13 and 3.14."""
-
-    def generator():
-        yield sys._getframe()
-
-    (frame,) = generator()
-    return frame.f_back is not None
-
-
-# Any exception that passes a `@contextmanager` then forms a cycle, also within trio.
-pytestmark = pytest.mark.skipif(
-    finished_generators_keep_their_caller(),
-    reason="this Python links a finished generator's frame to its caller",
-)
 
 # Werkzeug's router makes a recursive closure for each request. It holds nothing of the connection, and is
 # garbage while it is still in the youngest generation.

@@ -16,7 +16,6 @@ import subprocess
 import sys
 from collections.abc import Generator
 
-_CLONE_NEWNET = 0x4000_0000
 _PR_SET_PDEATHSIG = 1
 _COMMAND_TIMEOUT_S = 20.0
 
@@ -33,11 +32,11 @@ class Namespace:
             raise NotPermitted("only Linux has network namespaces")
         home = _here()
         try:
-            _call("unshare", _CLONE_NEWNET)
+            os.unshare(os.CLONE_NEWNET)
             try:
                 self._descriptor = _here()
             finally:
-                _call("setns", home, _CLONE_NEWNET)
+                os.setns(home, os.CLONE_NEWNET)
         except OSError as error:
             why = f"this machine does not allow a new network namespace ({error.strerror}); run this as root"
             raise NotPermitted(why) from error
@@ -55,11 +54,11 @@ class Namespace:
         move."""
         home = _here()
         try:
-            _call("setns", self._descriptor, _CLONE_NEWNET)
+            os.setns(self._descriptor, os.CLONE_NEWNET)
             try:
                 yield
             finally:
-                _call("setns", home, _CLONE_NEWNET)
+                os.setns(home, os.CLONE_NEWNET)
         finally:
             os.close(home)
 
@@ -89,20 +88,11 @@ class Namespace:
 def move_process_into(path: str) -> None:
     """Move this process, which has one thread, into a namespace. Let it end with its parent."""
     with open(path, "rb") as namespace:
-        _call("setns", namespace.fileno(), _CLONE_NEWNET)
-    _call("prctl", _PR_SET_PDEATHSIG, signal.SIGKILL)
+        os.setns(namespace.fileno(), os.CLONE_NEWNET)
+    if ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL):
+        raise OSError(ctypes.get_errno(), "prctl has failed")
 
 
 def _here() -> int:
     """Return an open file of the calling thread's namespace."""
     return os.open("/proc/thread-self/ns/net", os.O_RDONLY)
-
-
-def _call(function: str, *arguments: int) -> None:
-    """Call a function of the C library, because Python has `os.setns` and `os.unshare` only from 3.12 on."""
-    if getattr(_LIBC, function)(*arguments):
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-
-
-_LIBC = ctypes.CDLL(None, use_errno=True)

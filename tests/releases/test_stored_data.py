@@ -53,8 +53,7 @@ class ForkedHome(Home):
 def unpack(archive_path, noted, folder):
     """Return how many nanoseconds ago it was a minute after the release stopped."""
     with tarfile.open(archive_path) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
-        archive.extractall(folder)  # noqa: S202 - our own archive
+        archive.extractall(folder, filter="data")
     return time.time_ns() - (noted["stopped_ms"] + 60_000) * 1_000_000
 
 

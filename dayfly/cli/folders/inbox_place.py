@@ -141,7 +141,7 @@ def _mark_of(root: Path) -> str:
     try:
         status = root.stat()
         born = getattr(status, "st_birthtime", 0)
-        if born:  # macOS and BSD, and Windows from Python 3.12 on
+        if born:  # macOS, BSD and Windows
             return f"{born:.6f}/{status.st_ino}"
         statvfs = getattr(os, "statvfs", None)
         return f"{statvfs(root).f_fsid if statvfs else status.st_dev}/{status.st_ino}"

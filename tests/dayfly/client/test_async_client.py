@@ -94,7 +94,7 @@ def test_it_has_the_methods_and_arguments_of_the_blocking_client():
 
 
 def test_its_methods_do_not_unwrap_to_blocking_ones():
-    """From Python 3.12 on, `Mock(spec=AsyncClient)` unwraps each method to see whether it is awaitable."""
+    """`Mock(spec=AsyncClient)` unwraps each method to see whether it is awaitable."""
     assert inspect.iscoroutinefunction(inspect.unwrap(AsyncClient.post))
     assert typing.get_type_hints(AsyncClient.files) == typing.get_type_hints(Client.files)
 

@@ -15,7 +15,7 @@ def test_dir_and_help_show_the_public_names():
     assert [name for name in dir(dayfly) if not name.startswith("__")] == dayfly.__all__
     assert dayfly.__version__ == VERSION
     page = pydoc.plain(pydoc.render_doc(dayfly))
-    # Newer Pythons wrap a long signature.
+    # pydoc wraps a long signature.
     for signature in (r"class Client\(", r"run_node\([\s|]*\*", r"async post\([\s|]*self,[\s|]*raw"):
         assert re.search(signature, page)
 

@@ -1,4 +1,4 @@
-"""An authority that Python 3.13 finds incomplete is refused, and the error names a fix that works."""
+"""An authority that Python finds incomplete is refused, and the error names a fix that works."""
 
 import re
 import socket
@@ -13,7 +13,7 @@ from tests.foreign import need
 
 
 def shake_hands(folder, authority_options):
-    """Make an authority and a server's certificate, and verify them with the flags of Python 3.13."""
+    """Make an authority and a server's certificate, and verify them."""
     new = "openssl req -x509 -newkey ed25519 -nodes"
     for line in (
         f"{new} -subj /CN=office -keyout ca.key -out ca.pem {authority_options}",
@@ -24,7 +24,6 @@ def shake_hands(folder, authority_options):
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(folder / "nas.pem", folder / "nas.key")
     client = ssl.create_default_context(cafile=folder / "ca.pem")
-    client.verify_flags |= ssl.VERIFY_X509_STRICT
     near, far = socket.socketpair()
     with ThreadPoolExecutor() as threads:
         threads.submit(lambda: server.wrap_socket(far, server_side=True).close())
