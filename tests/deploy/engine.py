@@ -31,7 +31,7 @@ def build_images(folder):
     typed(f"git -C {shlex.quote(str(ROOT))} archive {COMMITS[LAST]} | tar -C {old} -x")
     (offline / "etc/pip.conf").write_text(PIP_CONF)
     download = [sys.executable, "-m", "pip", "download", "--quiet", "--dest", offline / "wheels"]
-    download += ["--python-version=3.13", "--only-binary=:all:"]
+    download += ["--python-version=3.15", "--only-binary=:all:"]
     subprocess.run([*download, "hatchling"], check=True)
     for code in (ROOT, old):
         subprocess.run([*download, "--no-deps", "-r", code / "requirements-notify.lock"], check=True)
@@ -39,12 +39,13 @@ def build_images(folder):
     build = examples((ROOT / "docs/deploy/containers.md").read_text())[0].code
     with servers(folder, "builder", system=HOST) as (builder,):
         builder.type("systemctl start docker")
-        load = 'docker import -c "ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin" - python:3.13-slim'
+        load = 'docker import -c "ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin" - python:3.15-slim'
         typed(f"tar -c -C {BASE} . -C {offline} wheels etc/pip.conf | {builder.shell} '{load}'")
         typed(f"tar -c -C {folder} old | {builder.shell} 'tar -x -C /'")
-        builder.type(f"cd /old\n{build}docker tag dayfly dayfly:old")
+        # The last release may name an older Python, for which there is no stand-in.
+        builder.type(f"cd /old\n{build.strip()} --build-arg PYTHON=python:3.15-slim --tag dayfly:old")
         builder.type(build)
-        typed(f"{builder.shell} 'docker save python:3.13-slim dayfly:latest dayfly:old' >{folder}/images.tar")
+        typed(f"{builder.shell} 'docker save python:3.15-slim dayfly:latest dayfly:old' >{folder}/images.tar")
 
 
 @contextmanager

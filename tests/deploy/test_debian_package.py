@@ -11,6 +11,7 @@ from tests.deploy.servers import servers, typed
 from tests.docs.pages import Page
 from tests.foreign import need
 from tests.processes import ROOT
+from tests.releases.wheels import COMMITS, LAST
 
 pytestmark = [
     pytest.mark.release,
@@ -122,3 +123,40 @@ def test_the_service_lives_its_whole_life(tmp_path):
         )
         first.type("systemctl daemon-reload; systemctl restart dayfly")
         assert first.type("curl -s --cacert /etc/dayfly/https.pem https://localhost:8080/readyz") == "ready\n"
+
+        # The package's Python trusts what the system trusts.
+        fetch = "from urllib.request import urlopen; urlopen('https://localhost:8080/readyz')"
+        fetch = f'/usr/lib/dayfly/venv/bin/python -I -c "{fetch}" 2>&1'
+        assert "CERTIFICATE_VERIFY_FAILED" in first.type(fetch, code=1)
+        first.write("/usr/local/share/ca-certificates/own.crt", certificate)
+        first.type(f"update-ca-certificates; {fetch}")
+
+
+def test_an_upgrade_leaves_the_last_release_running_until_the_service_can_use_python(tmp_path):
+    need("dpkg-deb")
+    checkout, old = shlex.quote(str(ROOT)), tmp_path / "old"
+    typed(f"mkdir {old}; git -C {checkout} archive {COMMITS[LAST]} | tar -C {old} -x")
+    # As the changelog advises for 0.15.0.
+    typed(f"sed -i 's/--require-hashes/--no-deps &/' {old}/scripts/deploy/debian/build")
+    with servers(tmp_path, "nas") as (nas,):
+        for name, code in (("old", old), ("new", checkout)):
+            package = typed(f"{code}/scripts/deploy/debian/build {tmp_path}/{name}").strip()
+            typed(f"{nas.shell} 'cat > /{name}.deb' < {package}")
+        admin = "sudo -u dayfly env XDG_STATE_HOME=/run dayfly"
+        nas.type(f"dpkg --install /old.deb; systemctl enable --now dayfly; {admin} post kept")
+        before = nas.type(START)
+
+        python = nas.type("dpkg-deb --info /new.deb preinst | sed -n s/^python=//p").strip()
+        real = nas.type(f"mv {python} {python}.away; realpath {python}.away").strip()
+        nas.type(f"install -D {real} /home/anna/python; install -D -m 700 {real} /opt/closed/python")
+        for link in ("/missing", "/home/anna/python", "/opt/closed/python"):
+            refusal = nas.type(f"ln -sf {link} {python}; dpkg --install /new.deb 2>&1", code=1)
+            assert nas.type(START) == before
+        (advice,) = re.findall("sudo ln .*", refusal)
+        nas.type(re.sub(r"/path/to/\S+", real, advice))
+
+        for name in ("new", "old"):
+            before = nas.type(START)
+            nas.type(f"dpkg --install /{name}.deb")
+            assert nas.type(START) != before
+            assert "kept" in nas.type(f"{admin} list")

@@ -265,7 +265,7 @@ def test_a_mounted_localtime_does_not_shift_a_schedule_in_utc(built, tmp_path):
 
 def test_the_image_is_small_and_compiles_nothing(built, tmp_path):
     with docker_hosts(built, tmp_path, "desk") as (desk,):
-        sizes = desk.type("docker image inspect -f {{.Size}} python:3.13-slim dayfly:old dayfly")
+        sizes = desk.type("docker image inspect -f {{.Size}} python:3.15-slim dayfly:old dayfly")
         base, old, new = map(int, sizes.split())
         print(f"base: {base / 1e6:.1f} MB, last release: {old / 1e6:.1f} MB, this image: {new / 1e6:.1f} MB")
         assert new - base < SIZE_MAX

@@ -70,7 +70,7 @@ def podman(*arguments: str) -> str:
 def image(package_index: None) -> Iterator[str]:
     """Build the image as the page says, but on a Debian with Python, and delete it after the tests."""
     name = f"localhost/dayfly-test-{secrets.token_hex(4)}"
-    need(BASE / "usr/bin/python3")
+    need(BASE / "usr/local/bin/python3")
     typed(f"tar -C {BASE} -c . | {' '.join(PODMAN)} import - {name}-base")
     (for_podman,) = re.findall("With Podman, add `(.*?)`", PAGE)
     here = f"--isolation=chroot --layers=false --volume={CERTIFICATES} --build-arg=PYTHON={name}-base"
