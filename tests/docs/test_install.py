@@ -65,6 +65,7 @@ def test_install_then_upgrade(installed, tmp_path):
         with following("docs/upgrade.md", nas) as page:
             page.run("git pull")
             nas.type("dayfly post --id kept hello")
+            page.run("PIPX_DEFAULT_PYTHON")
             page.run("pipx reinstall")
             page.run("git checkout")
             assert nas.type("dayfly get kept") == "hello"
