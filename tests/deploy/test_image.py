@@ -39,8 +39,8 @@ USER = 65532
 LIMITS = ("--ulimit=nofile=4096:4096", "--ulimit=nproc=4096:4096")
 """By default, podman sets higher limits, which some machines do not allow."""
 
-CERTIFICATES = "/etc/ssl/certs:/etc/ssl/certs:ro"
-"""Lets the build trust the package index that this machine uses."""
+CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt:/usr/local/ssl/cacert.pem:ro"
+"""Lets the build trust the package index that this machine uses. The base's Python has its own list there."""
 
 PODMAN = ("podman", "--cgroup-manager=cgroupfs", "--events-backend=file", "--runtime=runc")
 """These options work without systemd."""
