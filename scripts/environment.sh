@@ -9,8 +9,9 @@ root=$(CDPATH='' cd -- "$(dirname -- "$self")/.." && pwd -P) || exit 1
 python=$root/.venv/bin/python
 
 # Print the name of the first Python that is new enough. If the user has set $PYTHON, try only that one.
+# That of .venv comes last, for cron, whose PATH may lack the user's Python.
 find_python() {
-    [ -n "${PYTHON:-}" ] && set -- "$PYTHON" || set -- python3 python3.15
+    [ -n "${PYTHON:-}" ] && set -- "$PYTHON" || set -- python3 python3.15 "$python"
     seen=
     for candidate in "$@"; do
         version=$("$candidate" -c 'import sys; print("%d.%d.%d" % sys.version_info[:3])' 2>/dev/null) || continue

@@ -300,6 +300,19 @@ def test_a_venv_of_an_older_python_is_made_anew(checkout: Path) -> None:
     assert prepare(checkout).stderr == ""
 
 
+@pytest.mark.heavy
+def test_a_new_lock_is_installed_although_python_is_not_on_the_path(checkout: Path) -> None:
+    """So it is under cron, if the only Python that is new enough lies in the user's home."""
+    assert prepare(checkout).returncode == 0
+    (checkout / "requirements.lock").write_text("# a new one\n")
+    (old := checkout / "bin").mkdir()
+    for name in ("python3", "python3.15"):
+        (old / name).touch(0o755)
+        (old / name).write_text("#!/bin/sh\necho 3.11.2\n")
+    ended = prepare(checkout, PATH=f"{old}:/usr/bin:/bin")
+    assert (ended.returncode, SETTING_UP in ended.stderr) == (0, True), ended.stderr
+
+
 def test_test_explains_itself_and_refuses_what_it_does_not_know() -> None:
     """`--help` describes this script, not pytest. An unknown step is a usage error."""
     script = ROOT / "scripts" / "test"
