@@ -1,5 +1,6 @@
 """An installed Dayfly is one package, `dayfly`. Other packages and folders can have any other name."""
 
+import ast
 import json
 import re
 import runpy
@@ -142,3 +143,14 @@ def test_the_page_on_embedding_works_as_a_pytest_file(installed: Installed, appl
     printed = installed.run("python", "-m", "pytest", "-qs", folder=application)
     assert printed.startswith("hello\n")
     assert "2 passed" in printed
+
+
+def test_an_older_python_is_told_which_one_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """pip runs the hook before it compares `requires-python`, so an older Python must be able to read it."""
+    path = ROOT / "scripts/wheel/build_hook.py"
+    ast.parse(path.read_text(), feature_version=(3, 11))
+    hook = runpy.run_path(str(path))["OnePackage"](str(ROOT), {}, None, None, "", "wheel")
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "version_info", (3, 11, 2))
+        with pytest.raises(SystemExit, match=r"needs Python 3\.15 or newer, and this is 3\.11"):
+            hook.initialize("standard", {"force_include": {}})

@@ -7,6 +7,7 @@ install uses the source unchanged.
 
 import ast
 import shutil
+import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -18,6 +19,12 @@ PACKAGES = ("api", "cluster", "eventbus", "node", "storage", "validator")
 
 class OnePackage(BuildHookInterface[Any]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        # pip builds before it compares `requires-python`, and an older Python cannot parse the product.
+        if sys.version_info < (3, 15):  # noqa: UP036
+            sys.exit(
+                f"Dayfly needs Python 3.15 or newer, and this is {sys.version_info[0]}.{sys.version_info[1]};"
+                ' see "Move to Python 3.15" in docs/upgrade.md'
+            )
         if version == "editable":
             return
         self._folder = TemporaryDirectory(prefix="dayfly-wheel-")
