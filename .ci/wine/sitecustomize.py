@@ -1,6 +1,10 @@
 """Make up for what Wine 8 lacks."""
 
+import os
 import sys
+
+# Under Wine, the time at which a folder was created changes with its content.
+del os.stat_result.st_birthtime
 
 # `platform` asks WMI, and Wine aborts. Without this module, it asks in other ways.
 sys.modules["_wmi"] = None
