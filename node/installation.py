@@ -34,6 +34,6 @@ def extras_advice(extras: str) -> str:
         return f"the image cannot have it, so install Dayfly on the host, in a clone, with: {pipx}"
     if in_debian_package():
         # The system service cannot read home folders. It will run the new copy, which must keep Apprise.
-        pipx = f"pipx install --force '.[notify,{extras}]'"
+        pipx = f"pipx install --force --python python3.15 '.[notify,{extras}]'"
         return f"install it in a clone with: sudo PIPX_HOME=/opt/pipx PIPX_BIN_DIR=/usr/local/bin {pipx}"
     return f"install it in a clone with: {pipx} (or pip install '.[{extras}]')"

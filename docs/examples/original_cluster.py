@@ -87,7 +87,7 @@ def read_message(message: bytes) -> OriginalRecord | None:
     try:
         envelope = msgspec.json.decode(message, type=Envelope)
         record = msgspec.json.decode(envelope.payload, type=OriginalRecord)
-    except ValueError, RecursionError:
+    except (ValueError, RecursionError):
         return None
     complete = envelope.type == ONE_RECORD and record.id and re.fullmatch("[0-9]{1,18}", record.time_stamp)
     return record if complete and record.signature.lower() == md5(record.raw) else None

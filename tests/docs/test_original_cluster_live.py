@@ -90,7 +90,7 @@ def sides() -> Generator[tuple[HostNode, GoPeer, tuple[str | Path, ...]]]:
         folder.chmod(0o755)
         # Both packages have a module `libp2p`, so each gets its own environment.
         go = environment(folder / "go", SYSTEM_PYTHON, "libp2p-go==0.1.4", "multiaddr==0.0.9")
-        python = environment(folder / "py", sys.executable, "libp2p==0.8.1", ROOT)
+        python = environment(folder / "py", SYSTEM_PYTHON, "libp2p==0.8.1", f"git+{ROOT.as_uri()}@a9bbfd02")
         node = cluster.add_on(net.hosts[0], multicast=False).wait_ready()
         peer = (go, "-c", Path(__file__).with_name("original_peer.py").read_text(), str(seconds(1, 20)))
         with running(net.hosts[1], *AS_NOBODY, *peer, output=folder / "output") as process:
