@@ -139,8 +139,8 @@ def test_a_mail_password_that_is_written_as_the_manual_says_logs_in(tmp_path, mo
 
     manual = words_of("docs/destinations.md")
     password, written = re.search(r"the password `(\S+)` becomes `pass=(\S+)`", manual).groups()
-    assert written == password.replace("%", "%2525") != password
-    # The other characters that the manual names are encoded once.
+    assert written == password.replace("%", "%25") != password
+    # The manual names these characters too.
     password, written = f"{password}#&", f"{written}%23%26"
     logins = []
 
