@@ -160,7 +160,7 @@ def findings(facts: Facts) -> Iterator[Finding]:
         yield from _node(facts, node)
         yield from _own_ports(facts)
     if facts.key_error:
-        fix = "give the whole path of the cluster's key; for a new cluster: dayfly keygen -o FILE"
+        fix = "give the whole path of the existing key; for a new cluster: dayfly keygen -o FILE"
         yield Finding("key", "bad", facts.key_error, fix)
     yield from _start(facts, node)
     yield from _multicast(facts, node)
