@@ -4,14 +4,13 @@ Every copy is compared with the source, outside the measured time.
 """
 
 import os
-import select
 import shutil
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Generator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, NamedTuple
@@ -176,10 +175,11 @@ def _run(*command: str | Path, environment: dict[str, str] | None = None) -> _Co
     began_s = time.monotonic()
     with (
         subprocess.Popen(command, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL) as process,
-        open(os.pidfd_open(process.pid), "rb") as ended,
+        ThreadPoolExecutor(1) as waiter,
     ):
-        while not select.select([ended], [], [], 0.02)[0]:
-            with suppress(ProcessLookupError):
+        ended = waiter.submit(process.wait)
+        while not wait([ended], 0.02).done:
+            with suppress(ProcessLookupError, FileNotFoundError):
                 peak_mb = rss_mb(process.pid, peak=True)
         wall_s = time.monotonic() - began_s
     if process.returncode:
