@@ -11,7 +11,7 @@ from tests.deploy.servers import servers, typed
 from tests.docs.pages import Page
 from tests.foreign import need
 from tests.processes import ROOT
-from tests.releases.wheels import COMMITS, LAST
+from tests.releases.wheels import COMMITS
 
 pytestmark = [
     pytest.mark.release,
@@ -132,10 +132,10 @@ def test_the_service_lives_its_whole_life(tmp_path):
         first.type(f"update-ca-certificates; {fetch}")
 
 
-def test_an_upgrade_leaves_the_last_release_running_until_the_service_can_use_python(tmp_path):
+def test_an_upgrade_leaves_0_15_running_until_the_service_can_use_python(tmp_path):
     need("dpkg-deb")
     checkout, old = shlex.quote(str(ROOT)), tmp_path / "old"
-    typed(f"mkdir {old}; git -C {checkout} archive {COMMITS[LAST]} | tar -C {old} -x")
+    typed(f"mkdir {old}; git -C {checkout} archive {COMMITS['0.15.0']} | tar -C {old} -x")
     # As the changelog advises for 0.15.0.
     typed(f"sed -i 's/--require-hashes/--no-deps &/' {old}/scripts/deploy/debian/build")
     with servers(tmp_path, "nas") as (nas,):
