@@ -20,6 +20,7 @@ A check (`checks` has the entries and invariants):
 1. A report is a plan. With it, the planner writes the check's definition into the registry, if that differs.
 2. Each node derives the entry of the newest report from the plan. That entry outlasts the plan.
 3. `checks.state` says whether the check is paused, late, failed or up, and `checks.alarms` when it rings.
+4. While a report lies in the future, `saved_waits` keeps the time that has passed across restarts.
 
 A watched machine: `members.monitor` decides when it is down or back, and stores the notice.
 

@@ -1,7 +1,7 @@
 """What a check does when a wrong clock has stamped its last report (`validator.stored_time`).
 
 The report's outcome holds, but its time does not. So the check is read as if the report had come when this
-node noticed that: it is up, and rings one period later. Nothing is written for that. It applies to a report
+node noticed that: it is up, and rings one period later. No entry is written for that. It applies to a report
 
 - that is stamped in the future. The clock was ahead then, or is behind now.
 - whose alarm has rung before its due time. Some node has seen it in the future.
@@ -17,17 +17,17 @@ Say that a job reported at 12:00, and the clocks then fall back to 09:00. That r
 the future, so the job's next report replaces it. If the clocks are then corrected to 12:30, the check's
 period counts from 12:30. If the node has restarted, it counts from 12:00, the time of the replaced report.
 
-Two limits remain:
+After a restart, the time that the node has run with a report from the future counts towards the period. The
+time between two runs does not, because it looks the same as a clock that was behind and has been set.
 
-- The time of noticing is not saved, so each restart begins the period again. If the node restarts every 30
-  minutes, a check with a period of an hour does not ring while its report lies in the future.
-- A report that is stamped an hour behind makes its check late an hour too soon once the clock is corrected,
-  unless it has replaced one from the future. A destination that was added after that early due time gets only
-  the reminders, not the alarm.
+One limit remains. A report that is stamped an hour behind makes its check late an hour too soon once the
+clock is corrected, unless it has replaced one from the future. A destination that was added after that early
+due time gets only the reminders, not the alarm.
 """
 
 from typing import Final, NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from cluster.registry.table import RegistryTable, read_value
@@ -54,10 +54,23 @@ class _Noticed(NamedTuple):
     at_ms: int
 
 
+class Wait(Struct, frozen=True):
+    """The stored time of a report, and for how long this node has run while that lay in the future."""
+
+    planned: int
+    ms: int
+
+
 class FutureReports:
-    """Remembers when this node noticed each wrongly stamped report, also after the clock has reached it."""
+    """Remembers when this node noticed each wrongly stamped report, also after the clock has reached it.
+
+    Attributes:
+        waits: by name, for the reports in the future whose alarm has not rung. Set it to that of the last
+            run before checks are loaded.
+    """
 
     def __init__(self, table: RegistryTable, reports: Reports) -> None:
+        self.waits: dict[str, Wait] = {}
         self._table = table
         self._reports = reports
         self._noticed: dict[str, _Noticed] = {}
@@ -71,10 +84,20 @@ class FutureReports:
         if noticed and noticed.planned == stored.planned and not is_from_the_future(noticed.at_ms, wall_ms):
             return True
         if is_from_the_future(stored.planned, wall_ms) or self._has_rung_early(name, stored):
-            self._notice(name, stored, wall_ms)
+            wait = self._wait(name, stored.planned)
+            self._notice(name, stored, wall_ms - (wait.ms if wait else 0))
             return True
         self.discard(name)
         return False
+
+    def count_wait(self, elapsed_ms: int, wall_ms: int) -> None:
+        """Replace `waits`, after so much monotonic time since the last call. A new wait begins now."""
+        waits: dict[str, Wait] = {}
+        for name, (planned, _) in self._noticed.items():
+            if is_from_the_future(planned, wall_ms) and self._alert(name, planned) is None:
+                wait = self._wait(name, planned)
+                waits[name] = Wait(planned, wait.ms + elapsed_ms if wait else 0)
+        self.waits = waits
 
     def note_jump(self, name: str, stored: Report, from_ms: int, wall_ms: int) -> None:
         """Judge the stored report anew, after the clock has jumped from `from_ms`."""
@@ -141,12 +164,18 @@ class FutureReports:
     def _notice(self, name: str, stored: Report, at_ms: int) -> None:
         self._noticed[name] = _Noticed(stored.planned, at_ms - at_ms % _STEP_MS)
 
-    def _has_rung_early(self, name: str, stored: Report) -> bool:
+    def _wait(self, name: str, planned: int) -> Wait | None:
+        wait = self.waits.get(name)
+        return wait if wait and wait.planned == planned else None
+
+    def _alert(self, name: str, planned: int) -> LastAlert | None:
         alert = read_value(self._table.of_kind(LAST_ALERT).get(name), LastAlert)
-        if alert is None or alert.planned != stored.planned:
-            return False
+        return alert if alert and alert.planned == planned else None
+
+    def _has_rung_early(self, name: str, stored: Report) -> bool:
+        alert = self._alert(name, stored.planned)
         # A new schedule can also put the due time after the alarm.
-        return alert.until < stored.due_at and not stored.stated
+        return alert is not None and alert.until < stored.due_at and not stored.stated
 
     def _last_replaced_ms(self, name: str, stored: Report, wall_ms: int) -> int:
         """Return the last time that has passed of a later report which the stored one has replaced, or 0."""
