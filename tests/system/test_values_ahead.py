@@ -20,14 +20,14 @@ SERIES = {"series": "door"}
 
 
 @contextmanager
-def after_a_clock_was_ahead(tmp_path, ahead_s):
-    """Yield a cluster whose node has set `NAME` that far ahead, and has restarted with the right time."""
+def after_a_clock_was_ahead(tmp_path, ahead_s, name=NAME):
+    """Yield a cluster whose node has set `name` that far ahead, and has restarted with the right time."""
     offset = tmp_path / "offset"
     offset.write_text(str(ahead_s))
     with cluster() as c:
         c.constants["time.time_ns"] = partial(offset_time_ns, offset)
         node = c.add("--data-dir", str(tmp_path / "data")).wait_ready()
-        assert node.ask("PUT", f"/v1/series/{NAME}", "open").status == 201
+        assert node.ask("PUT", f"/v1/series/{name}", "open").status == 201
         node.kill()
         offset.write_text("0")
         node.start().wait_ready()
@@ -68,18 +68,19 @@ def test_a_refused_name_holds_up_no_later_batch(tmp_path, monkeypatch):
         assert len(Client(*(n.url for n in c.nodes)).post_many(["shut"] * 5, ids=ids, attributes=SERIES)) == 5
 
 
-def test_a_node_that_keeps_a_value_ahead_does_not_confirm_the_retraction_of_its_name(tmp_path):
-    with after_a_clock_was_ahead(tmp_path, HOUR_S) as c:
+@pytest.mark.parametrize("name", [NAME, NAME.ljust(256, "r")], ids=["short", "long"])
+def test_a_node_that_keeps_a_value_ahead_does_not_confirm_the_retraction_of_its_name(tmp_path, name):
+    with after_a_clock_was_ahead(tmp_path, HOUR_S, name) as c:
         c.add()
         c.wait_linked()
         origin, peer = c.nodes
-        assert origin.ask("PUT", f"/v1/series/{NAME}?wait=all&timeout=0.5", "shut").status == 202
+        assert origin.ask("PUT", f"/v1/series/{name}?wait=all&timeout=0.5", "shut").status == 202
         assert peer.ask("DELETE", "/v1/series/home/other?wait=all&timeout=20").status == 200
-        assert peer.ask("DELETE", f"/v1/series/{NAME}?wait=all&timeout=2").status == 202
-        assert origin.ask("GET", f"/v1/series/{NAME}").status == 200
+        assert peer.ask("DELETE", f"/v1/series/{name}?wait=all&timeout=2").status == 202
+        assert origin.ask("GET", f"/v1/series/{name}").status == 200
         for node in (origin, peer):
-            assert node.ask("DELETE", f"/v1/series/{NAME}?wait=all&timeout=20").status == 200
-            assert origin.ask("GET", f"/v1/series/{NAME}").status == 404
+            assert node.ask("DELETE", f"/v1/series/{name}?wait=all&timeout=20").status == 200
+            assert origin.ask("GET", f"/v1/series/{name}").status == 404
 
 
 def test_a_withheld_receipt_does_not_fail_the_stop_of_a_node_without_a_disk(tmp_path):

@@ -114,3 +114,17 @@ async def test_a_value_just_after_the_floor_of_a_fast_clock_withholds_no_receipt
         floor = node.admission.retract(floor_id(NAME, "w/k"), None, now_ms + floor_s * 1_000).record
         arrive(node, "w/next", "k", now_ms + value_s * 1_000)
         assert node.withholds_receipt(floor.digest) is is_withheld
+
+
+@pytest.mark.parametrize("size", [220, 221, 256])
+async def test_a_value_ahead_withholds_the_receipt_for_a_name_of_any_length(size):
+    name, sibling = ("w/".ljust(size - 1, "k") + last for last in "ab")
+    async with live() as it:
+        node, now_ms = it.node, it.node.wall_ms()
+        floors = [node.retract(floor_id(NAME, each)).record for each in (name, sibling)]
+        arrive(node, "w/next", name.removeprefix("w/"), now_ms + 30_000)
+        assert [node.withholds_receipt(floor.digest) for floor in floors] == [True, False]
+        again = node.retract(floor_id(NAME, name)).record
+        assert (node.newest(name), node.withholds_receipt(again.digest)) == (None, False)
+        node.retract("w/next")
+        assert node.floors.long_names == {}
