@@ -90,3 +90,19 @@ def test_a_withheld_receipt_does_not_fail_the_stop_of_a_node_without_a_disk(tmp_
         assert peer.ask("DELETE", f"/v1/series/{NAME}").status == 200
         peer.signal(signal.SIGTERM)
         assert peer.process.wait(30) == 0
+
+
+def test_the_command_says_how_to_end_a_value_that_lies_ahead_on_another_node(tmp_path):
+    def retract(node, timeout):
+        return dayfly("retract", NAME, "--wait", "all", "--timeout", timeout, "--node", node.url)
+
+    with after_a_clock_was_ahead(tmp_path, HOUR_S) as c:
+        c.add()
+        c.wait_linked()
+        origin, peer = c.nodes
+        first = retract(peer, "2s")
+        assert (first.code, "only 1 of 2 nodes" in first.err) == (4, True)
+        assert "a value that is stamped in the future stays" in first.err
+        assert "run this with --node for each node that still has it" in first.err
+        assert retract(origin, "20s").code == 0
+        assert origin.ask("GET", f"/v1/series/{NAME}").status == 410

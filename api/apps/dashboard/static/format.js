@@ -47,13 +47,16 @@ export const count = (n) => n.toLocaleString("en");
 /** "1 node", "3 nodes". */
 export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
 
-/** What the numbers of a receipt leave out, as sentences to append. `risk` is what a lost node may do. */
-export function caveats({ ok, of, isolated, lost = [] }, risk) {
-  const later = isolated
-    ? " This node should have peers and has none."
-    : ok < of
-      ? " The other nodes will follow."
-      : "";
+/** A receipt does not tell a slow node from one that keeps a value. */
+export const UNRETRACTED =
+  "A slow node will follow, but a value that is stamped in the future stays until you retract it on its node.";
+
+/**
+ * What the numbers of a receipt leave out, as sentences to append. `risk` is what a lost node may do, and `rest`
+ * what becomes of the nodes that have not confirmed.
+ */
+export function caveats({ ok, of, isolated, lost = [] }, risk, rest = "The other nodes will follow.") {
+  const later = isolated ? " This node should have peers and has none." : ok < of ? ` ${rest}` : "";
   return (
     later +
     (lost.length ? ` ${visible(lost.join(", "))} ${lost.length === 1 ? "is" : "are"} lost, and ${risk}.` : "")

@@ -3,7 +3,7 @@
 
 import { $ } from "./dom.js";
 import { manifestIn } from "./file.js";
-import { caveats, clock, count, plural, visible } from "./format.js";
+import { caveats, clock, count, plural, UNRETRACTED, visible } from "./format.js";
 import { sentence } from "./job.js";
 import { currentOf, listed } from "./names.js";
 import { nameOf } from "./series.js";
@@ -111,7 +111,7 @@ function described(record) {
 function reachWords(reach) {
   if (!reach) return "Retracted.";
   const { ok, of, ms } = reach;
-  return `Retracted on ${ok}/${plural(of, "node")} in ${count(ms)} ms.${caveats(reach, "may still serve it")}`;
+  return `Retracted on ${ok}/${plural(of, "node")} in ${count(ms)} ms.${caveats(reach, "may still serve it", UNRETRACTED)}`;
 }
 
 /** Say what the record's name has now. `entry` is from before the retraction. */
