@@ -5,6 +5,9 @@ import json
 import pytest
 
 from api.openapi.declare import JSON
+from dayfly import Client, NodeRefused
+from dayfly.bridges.incoming import store
+from dayfly.bridges.rules import BridgeRules
 from tests.api.nodes import lone_node
 from tests.dayfly.cli.folders.inboxes import inbox, put  # noqa: F401 - a fixture
 from tests.dayfly.commands import dayfly
@@ -32,9 +35,10 @@ def node(site):
             put(node, name, data)
         for name in ("by-put", "by-send"):
             put(node, name, b"1")
-        assert node.ask("PUT", "/v1/records/text", b"on").status == 201
-        assert node.ask("PUT", "/v1/series/text?ttl=10s", b"off").status == 201
-        assert node.ask("PUT", "/v1/records/text", b"on").status == 200
+        for name in ("text", "w/line"):
+            assert node.ask("PUT", f"/v1/records/{name}", b"on").status == 201
+            assert node.ask("PUT", f"/v1/series/{name}?ttl=10s", b"off").status == 201
+            assert node.ask("PUT", f"/v1/records/{name}", b"on").status == 200
         for name in ENDED:
             assert node.ask("PUT", f"/v1/files/{name}?version=1&ttl=10s", b"brief").status == 201
         paths = [f"/v1/files/{name}?spread" for name in ENDED]
@@ -73,6 +77,27 @@ def test_a_repeated_text_is_no_success_while_its_name_has_no_value(node):
     assert (posted.code, "dayfly set" in posted.err) == (1, True)
     assert node.ask("POST", "/v1/records", b'{"id":"text","raw":"on"}', content_type=JSON).status == 409
     assert (run("set", "text", "on").code, run("post", "--id", "text", "on").code) == (0, 0)
+
+
+def test_a_repeated_line_is_skipped_while_its_name_has_no_value(node):
+    lines = b'{"id":"w/line","raw":"on"}\n{"id":"w/next","raw":"x"}\n'
+    posted = dayfly("post", "--lines", "--json", "--node", node.url, stdin=lines)
+    assert (posted.code, "line 1 is skipped" in posted.err, "dayfly set" in posted.err) == (1, True, True)
+    assert node.ask("GET", "/v1/records/w/next").status == 200
+
+
+@pytest.mark.parametrize("wait", [None, 1])
+def test_post_many_raises_for_a_repeated_text_whose_name_has_no_value(node, wait):
+    with pytest.raises(NodeRefused, match="the name has no value") as caught:
+        Client(node.url).post_many(["on"], ids=["w/line"], wait=wait)
+    assert caught.value.code == "id-conflict"
+
+
+def test_a_bridge_takes_the_echo_of_such_a_text_for_a_duplicate(node):
+    rules = BridgeRules("mqtt", 86_400_000)
+    echo = rules.incoming("w", b"on", {"dayfly-id": "w/line"}, 86_400, 0)
+    assert store(Client(node.url), rules, [echo], lambda: 0, print) == {}
+    assert node.ask("GET", "/v1/series/w/line").status == 404
 
 
 def test_a_sent_folder_is_not_complete_without_it_until_it_is_sent_again(node, site, tmp_path):
