@@ -1,7 +1,7 @@
 """Keep `FutureReports.waits` in the data directory, so that restarts cannot put off an alarm for ever.
 
-The file is written only while a check's last report lies in the future. Time that is not saved, and a
-damaged file, make the alarm come later and never sooner.
+The file is written only while a check's last report lies in the future. Time that is not saved, and an
+unreadable file, make the alarm come later and never sooner.
 """
 
 from collections.abc import Callable

@@ -25,9 +25,9 @@ clock is corrected, unless it has replaced one from the future. A destination th
 due time gets only the reminders, not the alarm.
 """
 
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from cluster.registry.table import RegistryTable, read_value
@@ -48,17 +48,18 @@ _STEP_MS: Final = 10_000
 
 
 class _Noticed(NamedTuple):
-    """The stored time of a report, and the time that counts instead."""
+    """The stored time of a report, and the time that counts instead. `saved_ms` has moved that back."""
 
     planned: int
     at_ms: int
+    saved_ms: int = 0
 
 
 class Wait(Struct, frozen=True):
     """The stored time of a report, and for how long this node has run while that lay in the future."""
 
     planned: int
-    ms: int
+    ms: Annotated[int, Meta(ge=0, le=10**11)]  # three years; more could overflow a date
 
 
 class FutureReports:
@@ -85,7 +86,8 @@ class FutureReports:
             return True
         if is_from_the_future(stored.planned, wall_ms) or self._has_rung_early(name, stored):
             wait = self._wait(name, stored.planned)
-            self._notice(name, stored, wall_ms - (wait.ms if wait else 0))
+            saved_ms = wait.ms if wait else 0
+            self._notice(name, stored, wall_ms - saved_ms, saved_ms)
             return True
         self.discard(name)
         return False
@@ -93,7 +95,7 @@ class FutureReports:
     def count_wait(self, elapsed_ms: int, wall_ms: int) -> None:
         """Replace `waits`, after so much monotonic time since the last call. A new wait begins now."""
         waits: dict[str, Wait] = {}
-        for name, (planned, _) in self._noticed.items():
+        for name, (planned, *_) in self._noticed.items():
             if is_from_the_future(planned, wall_ms) and self._alert(name, planned) is None:
                 wait = self._wait(name, planned)
                 waits[name] = Wait(planned, wait.ms + elapsed_ms if wait else 0)
@@ -107,7 +109,7 @@ class FutureReports:
         elif wall_ms > from_ms and self.includes(name, stored, wall_ms):
             # The skipped time is no part of the period. It is rounded up to a step.
             moved_ms = self._noticed[name].at_ms + wall_ms - from_ms + _STEP_MS - 1
-            self._notice(name, stored, min(moved_ms, wall_ms))
+            self._notice(name, stored, min(moved_ms, wall_ms), self._noticed[name].saved_ms)
         if self._last_replaced_ms(name, stored, wall_ms) > from_ms:
             self._notice(name, stored, wall_ms)
 
@@ -145,7 +147,12 @@ class FutureReports:
         planned = self._noticed[name].at_ms
         if alert is None or alert.planned != stored.planned:
             alert = None
-            due_at = check.schedule.due_ms(planned + _STEP_MS)
+            schedule, saved_ms = check.schedule, self._noticed[name].saved_ms
+            due_at = schedule.due_ms(planned + _STEP_MS)
+            if schedule.cron and saved_ms:
+                # The clock may be behind, so it takes two matches in the saved time to prove a missed run.
+                second_due_at = schedule.due_ms(due_at - schedule.grace_ms)
+                due_at = min(second_due_at, schedule.due_ms(planned + saved_ms + _STEP_MS))
         else:
             # The check has rung, and no report has come since. That holds by any clock.
             if is_from_the_future(alert.until, wall_ms):
@@ -161,8 +168,8 @@ class FutureReports:
         noticed = self._noticed.get(name)
         return alert if noticed is None else replace(alert, planned=noticed.planned)
 
-    def _notice(self, name: str, stored: Report, at_ms: int) -> None:
-        self._noticed[name] = _Noticed(stored.planned, at_ms - at_ms % _STEP_MS)
+    def _notice(self, name: str, stored: Report, at_ms: int, saved_ms: int = 0) -> None:
+        self._noticed[name] = _Noticed(stored.planned, at_ms - at_ms % _STEP_MS, saved_ms)
 
     def _wait(self, name: str, planned: int) -> Wait | None:
         wait = self.waits.get(name)
