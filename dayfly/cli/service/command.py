@@ -12,7 +12,7 @@ from dayfly.cli.prefixes import prefix_to_read
 from dayfly.cli.service.environment import left_out_warning
 from node.inputs.names import plain
 from node.installation import in_image
-from node.process.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end, tell, warn
+from node.process.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end, warn
 from node.settings.folders import config_folder, data_folder, for_writing
 from node.settings.sources import FILE_NAME, usual_file
 from node.settings.table import SETTINGS
@@ -101,7 +101,8 @@ def install(
 
     The node uses the dayfly.toml that `dayfly up` would find here, and keeps its records on disk. Run the
     command again to apply new settings. The exit code is 0 only if the node answers. On Linux it enables
-    lingering, so that the node runs from boot on and after you log out, or warns that it cannot.
+    lingering, so that the node runs from boot on and after you log out. If the system refuses that, the exit
+    code is 1, and the node runs only until you log out.
     """
     from dayfly.cli.service import inbox_service, node_service, starting
 
@@ -161,8 +162,8 @@ def _finish(manager: Manager) -> None:
     try:
         _say(*manager.finish().splitlines())
     except ServiceError as error:
-        for line in f"warning: {error}".splitlines():
-            tell(line)
+        # The service is left running, because the fix that the error names needs no second installation.
+        end(str(error), EXIT_REFUSED)
 
 
 @service.command()

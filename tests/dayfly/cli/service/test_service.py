@@ -139,7 +139,7 @@ def user(tmp_path, request):
         ("no-loginctl", "", "there is no loginctl"),
     ],
 )
-def test_install_enables_lingering_or_warns(tmp_path, monkeypatch, state, said, warned):
+def test_install_enables_lingering_or_fails(tmp_path, monkeypatch, state, said, warned):
     user = User(tmp_path, "systemd")
     for name in state.split():
         (tmp_path / name).touch()
@@ -150,7 +150,8 @@ def test_install_enables_lingering_or_warns(tmp_path, monkeypatch, state, said, 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(node_service, "install", lambda *_: SimpleNamespace(name="pi", url="http://pi"))
     done = CliRunner().invoke(cli, ["service", "install"], catch_exceptions=False)
-    assert (done.exit_code, (tmp_path / "lingers").exists()) == (0, not warned)
+    assert (done.exit_code, (tmp_path / "lingers").exists()) == (1 if warned else 0, not warned)
+    assert "pi runs at http://pi" in done.stdout
     assert said in done.stdout
     assert ("from boot on" in done.stdout) == (not warned)
     assert "each login" not in done.stdout
