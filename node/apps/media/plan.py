@@ -8,6 +8,7 @@ The arguments also even out what players handle badly:
 - Gaps of more than 0.1 s in the sound become silence.
 - Full-range colours become limited range. Colours without a label are labelled as BT.709 from 720 lines on,
   and else as BT.601.
+- A transparent picture is put on black.
 - If the colour matrix changes, one matrix is used throughout, so the colours of the other parts shift.
 - If the aspect ratio changes, the first is kept, and later parts get black bars. With ffmpeg 9, a change of
   the pixel aspect ratio alone is not followed.
@@ -303,7 +304,13 @@ def _fit(picture: ProbedStream, width: int, height: int, *, tone_map: bool) -> l
     elif picture.is_rgb:
         scale += ":out_color_matrix=bt709,format=yuv420p,setparams=colorspace=bt709"
     filters = ["bwdif"] if picture.is_interlaced else []
-    filters += [*labels, scale]
+    filters += labels
+    if picture.has_alpha:
+        # H.264 has no transparency, and a logo may have its shape only there. This puts the picture on black.
+        # If ffmpeg converts to these planes by itself, full-range colours come out wrong.
+        planes = "format=gbrap" if picture.is_rgb else "scale=out_range=tv,format=yuva444p16"
+        filters += [planes, "premultiply=inplace=1"]
+    filters.append(scale)
     if tone_map:
         filters.append(_TONE_MAP)
     elif not picture.is_hdr:

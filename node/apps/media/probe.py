@@ -90,6 +90,13 @@ class ProbedStream(msgspec.Struct, frozen=True):
         return any(letters in self.pix_fmt for letters in ("rgb", "bgr", "gbr", "pal8"))
 
     @property
+    def has_alpha(self) -> bool:
+        # Screen recorders write 32 bits with these codecs, and may leave the fourth byte at 0.
+        if self.pix_fmt == "bgra" and self.codec_name in ("rawvideo", "huffyuv", "ffvhuff"):
+            return False
+        return self.pix_fmt.startswith(("rgba", "bgra", "argb", "abgr", "gbrap", "yuva", "ya"))
+
+    @property
     def is_interlaced(self) -> bool:
         return self.field_order not in ("progressive", "unknown")
 

@@ -306,6 +306,36 @@ def test_colours_are_kept_with_other_codecs(make, encode, out, name, matrix, opt
 
 @heavy
 @pytest.mark.parametrize(
+    ("name", "matrix", "options"),
+    [
+        ("a.mov", "bt601", "-c:v png -pix_fmt rgba"),
+        ("deep.mov", "bt601", "-c:v png -pix_fmt rgba64be"),
+        ("animation.mov", "bt601", "-c:v qtrle -pix_fmt argb"),
+        ("prores.mov", "bt709,setparams=colorspace=bt709", "-c:v prores_ks -pix_fmt yuva444p10le"),
+        ("a.mkv", "bt601", "-c:v ffv1 -pix_fmt yuva420p"),
+        ("full.mkv", "bt709:out_range=pc", "-c:v ffv1 -pix_fmt yuva420p -color_range pc -colorspace bt709"),
+    ],
+)
+def test_a_transparent_picture_is_shown_on_black(make, encode, out, name, matrix, options):
+    """All of it is green. Its thirds are opaque, half transparent and transparent."""
+    source = "-f lavfi -i color=0x1fa03f:s=96x36:r=10:d=1,format=rgba"
+    thirds = "geq=r=31:g=160:b=63:a=255-127.5*floor(X/32)"
+    encode(make(name, f"{source} -vf {thirds},scale=out_color_matrix={matrix} {options}"))
+    for x, share in ((16, 1), (48, 0.5), (80, 0)):
+        shown = frames(out / "v0.mp4", f"format=yuv444p,crop=2:2:{x}:8", "rgb24")[:3]
+        assert list(shown) == pytest.approx([share * each for each in GREEN], abs=4)
+
+
+@heavy
+@pytest.mark.parametrize("codec", ["rawvideo", "huffyuv"])
+def test_an_unused_fourth_byte_is_no_transparency(make, encode, out, codec):
+    source = "-f lavfi -i color=0x1fa03f@0:s=64x36:r=10:d=1,format=bgra"
+    encode(make("a.avi", f"{source} -c:v {codec}"))
+    assert colour(out / "v0.mp4") == pytest.approx(GREEN, abs=4)
+
+
+@heavy
+@pytest.mark.parametrize(
     ("name", "options", "is_copied"),
     [
         ("a.mp4", "-g 20", True),
