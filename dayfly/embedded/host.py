@@ -12,7 +12,7 @@ import trio
 from cluster.address import WILDCARDS, format_address
 from dayfly.running.control import Control
 from dayfly.running.listeners import StartError
-from dayfly.running.serve import first_message, serve
+from dayfly.running.serve import RecordsAbandoned, first_message, serve
 from eventbus.log import Logger, node_logger
 from node.node import Node
 from node.process.terminal import first_error
@@ -30,15 +30,19 @@ _MISMATCHES = ("rules", "cluster", "key", "encrypted", "open")
 
 
 def run_in_this_thread(
-    config: Config, validators: Sequence[Validator], addresses: Future[tuple[str, str]], stop: Future[None]
+    config: Config,
+    validators: Sequence[Validator],
+    addresses: Future[tuple[str, str]],
+    stop: Future[None],
+    hurry: Future[None],
 ) -> None:
     """Run a node until `stop` is set. Raises OSError if it cannot start.
 
-    When the node is ready, `addresses` gets its URL and its address for peers.
+    When the node is ready, `addresses` gets its URL and its address for peers. `hurry` ends a hand-over.
     """
     node_logger.set(_standard_logger(config))
     try:
-        trio.run(ThreadHost(addresses).run, config, validators, stop)
+        trio.run(ThreadHost(addresses).run, config, validators, stop, hurry)
     except BaseException as error:
         if isinstance(first_error(error), StartError | KeyFileError):
             raise OSError(first_message(error)) from None
@@ -51,21 +55,27 @@ class ThreadHost:
     """Implements `serve.Host`."""
 
     owns_process = False
-    impatient: trio.Event | None = None
 
     def __init__(self, addresses: Future[tuple[str, str]]) -> None:
         self.stopping = trio.Event()
+        self._hurried = trio.Event()
+        self.impatient: trio.Event | None = self._hurried
         self._addresses = addresses
 
-    async def run(self, config: Config, validators: Sequence[Validator], stop: Future[None]) -> None:
+    async def run(
+        self, config: Config, validators: Sequence[Validator], stop: Future[None], hurry: Future[None]
+    ) -> None:
         token = trio.lowlevel.current_trio_token()
 
-        def on_stop(_: object) -> None:
+        def set_soon(event: trio.Event) -> None:
             with suppress(trio.RunFinishedError):
-                token.run_sync_soon(self.stopping.set)
+                token.run_sync_soon(event.set)
 
-        stop.add_done_callback(on_stop)
-        await serve(config, self, validators)
+        stop.add_done_callback(lambda _: set_soon(self.stopping))
+        hurry.add_done_callback(lambda _: set_soon(self._hurried))
+        # The loss is logged. An exception would fail a program whose own work has succeeded.
+        with suppress(RecordsAbandoned):
+            await serve(config, self, validators)
 
     def make_control(self, node: Node) -> Control:
         return Control(node, self.stopping, listed=False)

@@ -76,7 +76,7 @@ def test_a_second_signal_ends_the_wait_as_a_failure(pair):
     node.signal(signal.SIGINT)
     assert exit_code(node) == 1
     assert MAY_BE_LOST in node.log.read_text()
-    assert "a second signal has ended the wait" in node.log.read_text()
+    assert "the wait was interrupted" in node.log.read_text()
 
 
 @pytest.mark.parametrize("fault", [signal.SIGSTOP, signal.SIGKILL])
