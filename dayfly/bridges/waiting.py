@@ -101,13 +101,15 @@ class OutageBacklog:
     Ask only about records that have waited for an outage, because each question transfers the text again.
 
     Args:
-        prefix: that of the feed, if its records are sent in order. One request then answers for many.
+        prefix: that of the feed, if its records are sent in order. One request then answers for many,
+            so the records that were posted while the backlog drained are checked too.
     """
 
     def __init__(self, client: Client, wall_ms: Callable[[], int], prefix: str | None = None) -> None:
         self._wall_ms = wall_ms
         self._waiting = WaitingRecords(client, prefix or "", wall_ms)
         self._outage_end_ms = 0
+        self._drain_end_ms = 0  # when the last record of the outage had its turn
         self._is_in_order = prefix is not None
         self._held: set[str] | None = None  # It is None while each record needs its own question.
 
@@ -116,7 +118,12 @@ class OutageBacklog:
         if was_down:
             self._outage_end_ms = max(self._outage_end_ms, self._wall_ms(), record.time_stamp)
             self._held = set() if self._is_in_order else None
-        return record.time_stamp <= self._outage_end_ms and not isinstance(record, Retraction)
+        # What is posted meanwhile waits behind the outage's records. Only those move the end, or a steady
+        # stream would move it for ever. Out of order, a request for each post would slow the catch-up down.
+        if self._is_in_order and record.time_stamp <= self._outage_end_ms:
+            self._drain_end_ms = self._wall_ms()
+        end_ms = max(self._outage_end_ms, self._drain_end_ms)
+        return record.time_stamp <= end_ms and not isinstance(record, Retraction)
 
     def why_gone(self, record: ReceivedRecord) -> Unsendable | None:
         """Ask a node about a record. Return None if it is still to be sent."""
