@@ -91,10 +91,10 @@ class ProbedStream(msgspec.Struct, frozen=True):
 
     @property
     def has_alpha(self) -> bool:
-        # Screen recorders write 32 bits with these codecs, and may leave the fourth byte at 0.
-        if self.pix_fmt == "bgra" and self.codec_name in ("rawvideo", "huffyuv", "ffvhuff"):
+        # With other codecs, screen recorders write 32 bits of RGB, and may leave the fourth byte at 0.
+        if self.is_rgb and self.codec_name not in ("png", "qtrle"):
             return False
-        return self.pix_fmt.startswith(("rgba", "bgra", "argb", "abgr", "gbrap", "yuva", "ya"))
+        return self.pix_fmt.startswith(("rgba", "argb", "yuva", "ya"))
 
     @property
     def is_interlaced(self) -> bool:

@@ -327,10 +327,13 @@ def test_a_transparent_picture_is_shown_on_black(make, encode, out, name, matrix
 
 
 @heavy
-@pytest.mark.parametrize("codec", ["rawvideo", "huffyuv"])
-def test_an_unused_fourth_byte_is_no_transparency(make, encode, out, codec):
+@pytest.mark.parametrize(
+    ("name", "codec"),
+    [("a.avi", "rawvideo"), ("a.avi", "huffyuv"), ("a.mov", "rawvideo -pix_fmt argb"), ("a.mkv", "ffv1")],
+)
+def test_an_unused_fourth_byte_is_no_transparency(make, encode, out, name, codec):
     source = "-f lavfi -i color=0x1fa03f@0:s=64x36:r=10:d=1,format=bgra"
-    encode(make("a.avi", f"{source} -c:v {codec}"))
+    encode(make(name, f"{source} -c:v {codec}"))
     assert colour(out / "v0.mp4") == pytest.approx(GREEN, abs=4)
 
 
