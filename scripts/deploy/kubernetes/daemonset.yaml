@@ -25,7 +25,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: dayfly
-          image: registry.example/dayfly:0.15.0
+          image: registry.example/dayfly:0.16.0
           env:
             - name: DAYFLY_NAME
               valueFrom:
