@@ -1,1 +1,1 @@
-VERSION = "0.16.0"
+VERSION = "0.17.0.dev0"
