@@ -20,6 +20,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, Protocol
 
+from node.admission.pipeline import RUN_AHEAD_MS_MAX
 from scripts.benches.machine import exact_cpu_s
 from scripts.benches.report import Case, Figures, Step
 from tests.hosts.machines import Machine, wait_linked
@@ -262,6 +263,7 @@ def measure_cost(alerts: int, records: int, step: Step) -> Figures:
         # These records match the rule, but are older than it.
         for nodes, count in ((large, records), (small, records // 100), (plain, records // 100)):
             _fill(nodes, count)
+        time.sleep(RUN_AHEAD_MS_MAX / 1000)  # The last stamps of a burst lie ahead of the clock.
         small.add_rule(receiver.url)
         large.add_rule(receiver.url)
 
