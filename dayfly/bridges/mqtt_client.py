@@ -49,8 +49,8 @@ class MqttClient(paho.Client):
 
 
 # paho takes U+FEFF in a property for a malformed packet. MQTT 5 allows it (MQTT-1.5.4-3).
-def _read_text(buffer: bytes, maxlen: int) -> tuple[str, int]:
+def _read_text(buffer: bytes | memoryview, maxlen: int) -> tuple[str, int]:
     end = 2 + int.from_bytes(buffer[:2])
     if end > maxlen:
         raise ValueError("a string is longer than its packet")
-    return buffer[2:end].decode(), end
+    return str(buffer[2:end], "utf-8"), end
