@@ -15,14 +15,14 @@ def never_ready():
 
 
 @contextmanager
-def copying_pair():
+def copying_pair(holds=NO_HOLDS):
     """Yield a ready node, and a linked one whose copy never ends."""
     with cluster() as c:
         peer = c.add(multicast=False).wait_ready()
         peer.ask("PUT", "/v1/series/home/door", "open")
         peer.ask("PUT", "/v1/files/held.txt", "bytes")
         peer.ask("POST", "/alerts", "disk full")
-        c.constants = NO_HOLDS
+        c.constants = holds
         node = c.add("--join", peer.get("/v1/node")["peer"], multicast=False)
         node.kill()
         node.prepare = never_ready

@@ -65,6 +65,22 @@ def test_what_the_copy_cannot_falsify_is_served(pair):
     assert [node.ask("GET", f"/v1/records/none{query}").status for query in ("", "?partial=1")] == [503, 404]
 
 
+@pytest.mark.parametrize("since", ["", "&since=1h"])
+def test_an_iphone_gets_a_message_that_the_node_holds_and_no_empty_answer_for_another(pair, since):
+    peer, node = pair
+    held = peer.ask("GET", "/alerts/json?poll=1&message=disk%20full").json()
+    assert node.ask("GET", f"/alerts/json?poll=1&id={held['id']}{since}").json() == held
+    for target in (f"/alerts/json?poll=1&id={'0' * 12}", f"/others/json?poll=1&id={held['id']}"):
+        refused = node.ask("GET", target + since)
+        assert (refused.status, refused.headers["retry-after"]) == (503, "1")
+
+
+def test_a_poll_for_a_held_message_does_not_wait_through_the_first_seconds():
+    with copying_pair(holds={"api.routes.catching_up.READ_HOLD_S": 3_600}) as (peer, node):
+        held = peer.ask("GET", "/alerts/json?poll=1").json()
+        assert node.ask("GET", f"/alerts/json?poll=1&id={held['id']}").json() == held
+
+
 def test_a_value_that_was_stamped_since_the_start_is_served(pair):
     _, node = pair
     node.ask("PUT", "/v1/series/home/temp", "21")
