@@ -2,6 +2,8 @@
 
 import errno
 import re
+import time
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from threading import Thread
 
@@ -9,6 +11,7 @@ import pytest
 import trio
 
 from node.apps.files.targets import notes, queues
+from node.delivery.failure import Failure
 from tests.routines.site import routine
 
 FAILS = "pi has a failing target"
@@ -21,10 +24,12 @@ class Handler(BaseHTTPRequestHandler):
         text = re.search(rb"\r\n\r\n(.*)\r\n--", form)[1].decode()
         status = self.server.refusals.get(text, self.server.status)
         self.server.attempts += 1
-        if status == 200:
+        if status == self.server.storing_status:
             self.server.got.setdefault(self.path, []).append(text)
-        self.send_response(status)
-        self.end_headers()
+        time.sleep(self.server.delay_s)
+        with suppress(ConnectionError):
+            self.send_response(status)
+            self.end_headers()
 
     def log_message(self, *_):
         pass
@@ -37,6 +42,7 @@ def target(monkeypatch):
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
         server.url = f"http://127.0.0.1:{server.server_port}"
         server.status, server.refusals, server.got, server.attempts = 200, {}, {}, 0
+        server.storing_status, server.delay_s = 200, 0.0
         Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         yield server
         server.shutdown()
@@ -185,9 +191,9 @@ async def test_an_owed_file_that_loses_its_id_is_sent_once(site, target, conflic
 async def test_one_refusal_is_no_trouble_while_a_slow_target_works_off_its_queue(site, target, monkeypatch):
     deliver = queues._Queue._deliver
 
-    async def slowly(queue, file):
+    async def slowly(queue, *more):
         await trio.sleep(20)
-        await deliver(queue, file)
+        await deliver(queue, *more)
 
     monkeypatch.setattr(queues._Queue, "_deliver", slowly)
     pi = await site.start("pi", target=f"{target.url}/a")
@@ -199,3 +205,77 @@ async def test_one_refusal_is_no_trouble_while_a_slow_target_works_off_its_queue
     await site.wait(80)
     await pi.shows()
     await site.until(lambda: target.got == {"/a": list("bcdefa")}, "the target has all files")
+
+
+@pytest.mark.parametrize("status", [302, 303, 307])
+@routine
+async def test_a_target_that_stores_and_redirects_gets_the_newest_version_at_once(site, target, status):
+    pi = await site.start("pi", target=f"{target.url}/a")
+    target.status = target.storing_status = status
+    assert await upload(pi, "report", "1") == 201
+    await site.wait(35)  # The next attempt would come at 63 s.
+    assert await upload(pi, "report", "2") == 201
+    await site.wait(5)
+    assert target.got["/a"][-1] == "2"
+
+    await pi.stop()
+    target.status = target.storing_status = 200
+    target.got.clear()
+    await pi.start()
+    await site.wait(10)
+    assert target.got == {"/a": ["2"]}
+    first = await pi.ask("GET", "/v1/files/report?spread&exact=1")
+    assert first.status == 200
+    assert b"with success" not in first.body
+
+
+@pytest.mark.alarm(rings="target", ends="target")
+@routine
+async def test_a_login_page_rings_although_new_versions_keep_coming(site, target):
+    pi = await site.start("pi", target=f"{target.url}/a")
+    target.status = 302
+    for version in range(4):
+        assert await upload(pi, "report", str(version)) == 201
+        await site.wait(25)
+    await site.hears("the target answered 302")
+    target.status = 200
+    await site.hears(ENDS)
+    assert target.got == {"/a": ["3"]}
+
+
+@pytest.mark.alarm(rings="target", ends="target")
+@routine
+async def test_a_target_that_hangs_rings_while_the_node_waits_for_its_answer(site, target, monkeypatch):
+    answers = trio.Event()
+
+    async def hanging(queue, file, *more):
+        if not target.attempts:
+            target.attempts = 1
+            raise Failure("the target did not answer", final=True, status=504)
+        await answers.wait()
+
+    monkeypatch.setattr(queues._Queue, "_deliver", hanging)
+    pi = await site.start("pi", target=f"{target.url}/a")
+    assert await upload(pi, "report", "1") == 201
+    await site.wait(70)
+    await site.hears(CANNOT)
+    answers.set()
+    await site.hears(ENDS)
+
+
+@routine
+async def test_a_target_that_answers_late_gets_each_version(site, target, monkeypatch):
+    deliver = queues._Queue._deliver
+
+    async def slowly(*arguments):
+        await trio.sleep(1)  # The node's clock stands still while the target takes its real time.
+        await deliver(*arguments)
+
+    monkeypatch.setattr(queues._Queue, "_deliver", slowly)
+    monkeypatch.setattr(queues, "TARGET_SILENCE_S", 0.1)
+    target.delay_s = 1.0
+    pi = await site.start("pi", target=f"{target.url}/a")
+    for text in ("1", "2", "3"):
+        assert await upload(pi, "report", text) == 201
+    await site.until(lambda: len(target.got.get("/a", ())) >= 4, "the target has four forms")
+    assert target.got == {"/a": ["1", "1", "2", "3"]}

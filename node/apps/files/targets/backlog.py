@@ -58,6 +58,15 @@ class Backlog:
         line = self._lines.get(name_of(file.record))
         return line is not None and rank_of(line.files[0].record) < rank_of(file.record)
 
+    def first(self, file: File) -> File:
+        """Return the oldest owed version of an owed file."""
+        return self._lines[name_of(file.record)].files[0]
+
+    def holds_back(self, file: File) -> bool:
+        """Return whether later versions wait for this file."""
+        line = self._lines.get(name_of(file.record))
+        return line is not None and len(line.files) > 1 and line.files[0].record.key == file.record.key
+
     def next(self) -> tuple[float, File | None]:
         """Return the file to try next, and when. It stays the next until `failed` or `remove`."""
         while self._heap:
@@ -73,6 +82,13 @@ class Backlog:
             self._lines[name].failures += 1
             self.failing[name] = min(self.failing.get(name, now_s), now_s)
             self._schedule(name, now_s + retry_pause_s(self._lines[name].failures))
+
+    def skip(self, file: File, now_s: float) -> None:
+        """Give up a failed file that `holds_back` others. Its name still counts as failing."""
+        name = name_of(file.record)
+        since_s = min(self.failing.get(name, now_s), now_s)
+        self.remove(file, now_s)
+        self.failing[name] = since_s
 
     def remove(self, file: File, now_s: float) -> None:
         """Owe a file no longer, because it was sent or is gone."""

@@ -50,8 +50,9 @@ class Note(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         target: its `identity`.
         key, id, ends_ms: those of the file's record.
-        sha256: tells the file from another that has taken its id.
-        is_sent: the target has the file, or needs it no longer because it was retracted.
+        sha256: tells the file from another that has taken its id. It is empty for a version that was
+            skipped, so that no file counts as sent by this note.
+        is_sent: the target has the file, or needs it no longer because it was retracted or skipped.
     """
 
     target: str

@@ -9,6 +9,9 @@ from validator.manifest import Manifest
 
 BLOCK_BYTES = 256 * 1024
 
+# The socket timeout: a web server neither takes bytes nor responds.
+TARGET_SILENCE_S = 30.0
+
 UNREADABLE = "the node cannot read the file from its disk"
 
 
@@ -54,12 +57,18 @@ class ArrivingFile:
 
 @dataclass(frozen=True)
 class OutgoingFile:
-    """`check` runs before each block is read, and raises Failure to cancel the transfer."""
+    """A file on the node's disk.
+
+    Attributes:
+        check: runs before each block is read, and raises Failure to cancel the transfer.
+        answer_s: how long a web server may take to answer once it has the whole request.
+    """
 
     id: str
     manifest: Manifest
     stream: IO[bytes]
     check: Callable[[], None]
+    answer_s: float = TARGET_SILENCE_S
 
     @property
     def name(self) -> str:

@@ -14,7 +14,13 @@ from itertools import chain
 from urllib.parse import SplitResult
 
 from cluster.system import tune
-from node.apps.files.targets.outgoing import ArrivingFile, NotStreamable, OutgoingFile, UploadBroken
+from node.apps.files.targets.outgoing import (
+    TARGET_SILENCE_S,
+    ArrivingFile,
+    NotStreamable,
+    OutgoingFile,
+    UploadBroken,
+)
 from node.delivery.failure import SERVER_ERRORS, Failure, StatusTable, classify
 from node.http_client.connection import http_connection, send_request, url_auth
 from node.http_client.errors import NodeRefused, NodeUnreachable
@@ -22,9 +28,6 @@ from node.http_client.tus import TusUpload
 from node.http_client.untrusted import why_untrusted
 from node.version import VERSION
 from validator.manifest import FILE_BYTES_MAX
-
-# The socket timeout: the target neither takes bytes nor responds.
-TARGET_SILENCE_S = 30.0
 
 # Before the second and third attempt. Progress resets the count.
 _PAUSES_S = (0.5, 1.5)
@@ -47,12 +50,14 @@ def send_to_server(url: SplitResult, outgoing: OutgoingFile | ArrivingFile) -> N
         path += f"?{url.query}"
     resumes = url.scheme.startswith("tus+")
     if isinstance(outgoing, ArrivingFile):
-        tus = TusUpload(partial(_ask, url), FILE_BYTES_MAX)
+        ask = partial(_ask, url, TARGET_SILENCE_S)
+        tus = TusUpload(ask, FILE_BYTES_MAX)
         by_tus = partial(_stream_rest, tus, path, outgoing)
     else:
-        tus = TusUpload(partial(_ask, url), outgoing.manifest.size)
+        ask = partial(_ask, url, outgoing.answer_s)
+        tus = TusUpload(ask, outgoing.manifest.size)
         by_tus = partial(_send_rest, tus, path, outgoing)
-    attempt = by_tus if resumes else partial(_send_form, url, path, outgoing)
+    attempt = by_tus if resumes else partial(_send_form, ask, path, outgoing)
     pauses_s = iter(_PAUSES_S)
     furthest = 0
     previous: Failure | None = None
@@ -96,7 +101,7 @@ def _failure(attempt: Callable[[], None], resumes: bool) -> Failure | None:
     return None
 
 
-def _send_form(url: SplitResult, path: str, outgoing: OutgoingFile | ArrivingFile) -> None:
+def _send_form(ask: Callable[..., Message], path: str, outgoing: OutgoingFile | ArrivingFile) -> None:
     boundary, name = secrets.token_hex(16), outgoing.name.replace('"', "%22")
     head = (
         f'--{boundary}\r\nContent-Disposition: form-data; name="file"; filename="{name}"\r\n'
@@ -110,7 +115,7 @@ def _send_form(url: SplitResult, path: str, outgoing: OutgoingFile | ArrivingFil
         length, end = outgoing.manifest.size + len(b"\r\n"), iter([tail + b"\r\n"])
     if length is not None:  # not every server reads a chunked request
         headers["content-length"] = str(len(head) + length + len(tail))
-    _ask(url, "POST", path, chain([head], outgoing.blocks(), end), headers)
+    ask("POST", path, chain([head], outgoing.blocks(), end), headers)
 
 
 def _end_of_form(arriving: ArrivingFile, tail: bytes) -> Iterator[bytes]:
@@ -149,7 +154,12 @@ def _send_rest(tus: TusUpload, path: str, outgoing: OutgoingFile) -> None:
 
 
 def _ask(
-    url: SplitResult, method: str, path: str, body: Iterable[bytes] | None, headers: Mapping[str, str]
+    url: SplitResult,
+    answer_s: float,
+    method: str,
+    path: str,
+    body: Iterable[bytes] | None,
+    headers: Mapping[str, str],
 ) -> Message:
     """Send one request, and return the response headers. Redirects are not followed."""
     headers = {**headers, "user-agent": f"dayfly-target/{VERSION}"}
@@ -162,11 +172,14 @@ def _ask(
             connected = True
             tune(connection.sock, socket.IPPROTO_TCP, "TCP_NOTSENT_LOWAT", _UNSENT_BYTES_MAX)
             sent = send_request(connection, method, path, body, headers)
+            if sent:
+                connection.sock.settimeout(answer_s)
             response = connection.getresponse()
             response.close()
     except TimeoutError:
         what = "did not answer" if sent or not connected else "took nothing"
-        raise Failure(f"the target {what} for {TARGET_SILENCE_S:.0f} s", final=True, status=504) from None
+        silence_s = answer_s if sent else TARGET_SILENCE_S
+        raise Failure(f"the target {what} for {silence_s:.0f} s", final=True, status=504) from None
     except ssl.SSLCertVerificationError as error:
         raise Failure(
             f"the certificate is not trusted ({why_untrusted(error)})", final=True, status=502
