@@ -31,8 +31,8 @@ def test_a_token_is_made_used_and_revoked(tmp_path):
 
             laptop = Machine(tmp_path / "laptop")
             token = desk.type('echo "$token"').strip()
-            shown = laptop.type(f"echo {token} | {page.take('dayfly login').strip()} 2>&1")
-            assert page.run("openssl x509").partition("=")[2].strip() in shown
+            login, pin = page.take("dayfly login").strip(), page.run("openssl x509").partition("=")[2].strip()
+            assert pin in laptop.type(f"echo {token} | {login} --fingerprint {pin} 2>&1")
             laptop.type("dayfly post --prefix backups/ hello")
 
             assert "backup" in page.run("token revoke")

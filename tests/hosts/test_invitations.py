@@ -1,6 +1,7 @@
 """From nothing to a closed cluster with the README's lines, and removing a machine from it."""
 
 import json
+import re
 import stat
 import time
 from contextlib import ExitStack
@@ -66,7 +67,9 @@ def test_a_token_for_a_bare_address_never_travels_unencrypted(machines):
     listing = f"dayfly list --node {first.host.address} --token {token}"
     refusal = stranger.run(listing, 3)
     assert [way for way in ("dayfly login", "--ca", "http://") if way not in refusal] == []
-    stranger.run(f"dayfly login {first.host.address} --token {token}")
+    login = f"dayfly login {first.host.address} --token {token}"
+    (pin,) = re.findall(r"\b(?:[0-9A-F]{2}:){31}[0-9A-F]{2}", stranger.run(login, 2))
+    stranger.run(f"{login} --fingerprint {pin}")
     stranger.run(listing)
     stranger.run("dayfly logout")
     first.run("dayfly token revoke bare")

@@ -110,8 +110,8 @@ def test_a_login_survives_a_renewal_but_no_other_key(tmp_path, monkeypatch):
     write_certificate(key := new_private_key())
     with https_node("--write-token", "right") as node:
         url = f"https://127.0.0.1:{node.port}"
-        assert run_as("new", "login", url, "--token", "right").exit_code == 0
         pin = fingerprint_of(ssl.PEM_cert_to_DER_cert(Path("https.crt").read_text()))
+        assert run_as("new", "login", url, "--token", "right", "--fingerprint", pin).exit_code == 0
         stored = json.dumps({"version": 1, "logins": [{"url": url, "token": "right", "fingerprint": pin}]})
         (earlier := tmp_path / "earlier" / "dayfly" / logins_path().name).parent.mkdir(parents=True)
         earlier.write_text(stored)

@@ -24,6 +24,11 @@ def set_up(tmp_path, url):
     (tmp_path / "dayfly.toml").write_text(f'http = "{url.rpartition("/")[2]}"\nprivate = true\n')
 
 
+def pin(tmp_path):
+    command = ["openssl", "x509", "-noout", "-fingerprint", "-sha256", "-in", tmp_path / "site.pem"]
+    return "--fingerprint", subprocess.check_output(command, text=True)
+
+
 def certificate(tmp_path):
     need("openssl")
     file = tmp_path / "site.pem"
@@ -199,12 +204,14 @@ def test_login_checks_remembers_and_pins(tmp_path, monkeypatch):
     with lone_node(*flags, tls=True) as node, lone_node() as open_node:
         monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "laptop"))
         address = f"127.0.0.1:{node.port}"
-        assert "token is wrong" in run("login", address, stdin="wrong\n").stderr
+        unasked = run("login", address, stdin="right\n")
+        assert (unasked.exit_code, "add --fingerprint" in unasked.stderr) == (2, True)
+        assert "token is wrong" in run("login", address, *pin(tmp_path), stdin="wrong\n").stderr
         assert run("login", address, "--fingerprint", "00", stdin="right\n").exit_code == 1
         assert "checks no tokens" in run("login", open_node.url, "--token", "any").stderr
         assert not logins_path().exists()
 
-        done = run("login", address, stdin="right\r\n")
+        done = run("login", address, *pin(tmp_path), stdin="right\r\n")
         saved = json.loads(logins_path().read_text())
         assert (done.exit_code, saved["version"], logins_path().stat().st_mode & 0o777) == (0, 1, 0o600)
         assert saved["logins"][0]["fingerprint"] in done.stderr
@@ -225,7 +232,7 @@ def test_login_checks_remembers_and_pins(tmp_path, monkeypatch):
         assert run("logout").exit_code == 0
         assert not logins_path().exists()
         assert run("logout").exit_code == 1
-        assert run("login", address, "--token", "right").exit_code == 0
+        assert run("login", address, *pin(tmp_path), "--token", "right").exit_code == 0
 
         for content, said in (('{"version": 2}', "later release"), ("junk", "damaged")):
             logins_path().write_text(content)
