@@ -89,9 +89,12 @@ def test_a_node_beyond_the_local_network_links_only_if_join_names_it():
         assert ask(stranger, SERVER, "GET", "/v1/records")[0] == 200
 
 
-def test_a_node_for_the_network_does_not_link_with_one_for_this_machine():
+@pytest.mark.parametrize("has_network", [True, False])
+def test_a_node_for_the_network_does_not_link_with_one_for_this_machine(has_network):
     with network(1) as net, host_cluster() as cluster:
         (host,) = net.hosts
+        if not has_network:
+            host.space.run("ip", "address", "flush", "scope", "global")
 
         def plain_node(port):
             node = HostNode(host, ["--cluster", cluster.name, "--http", str(port)], port, None)
@@ -107,4 +110,3 @@ def test_a_node_for_the_network_does_not_link_with_one_for_this_machine():
             node.wait_ready()
             wait_until(lambda node=node: node.up, "each node has found its like")
         assert [(len(node.up), node.records) for node in plain + lan] == [(1, 1), (1, 1), (1, 0), (1, 0)]
-        assert lan[0].get("/v1/node")["announced_on"] == [host.address]

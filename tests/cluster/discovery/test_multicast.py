@@ -87,37 +87,44 @@ async def test_interfaces_may_come_and_go() -> None:
     assert heard[0] == beacon
 
 
+KINDS = {"local": (False, False), "open lan": (True, True), "lan with a key": (True, False)}
+
+
 @pytest.mark.parametrize(
-    ("lan", "avoids_loopback", "there", "expected"),
+    ("sender", "source", "hearers"),
     [
-        (False, True, ["127.0.0.1", "192.0.2.1"], ["127.0.0.1"]),
-        (True, False, ["127.0.0.1", "192.0.2.1"], ["192.0.2.7", "127.0.0.1"]),
-        (True, True, ["127.0.0.1", "192.0.2.1"], ["192.0.2.7"]),
-        (True, True, ["127.0.0.1"], ["192.0.2.7", "127.0.0.1"]),
-        (True, True, ["127.0.0.1", "2001:db8::1"], ["192.0.2.7"]),
+        ("local", "127.0.0.1", ["local", "lan with a key"]),
+        ("lan with a key", "127.0.0.1", ["local", "lan with a key"]),
+        ("open lan", "127.0.0.1", ["open lan"]),
+        ("open lan", "192.0.2.7", ["open lan", "lan with a key"]),
     ],
 )
-def test_which_beacons_count(monkeypatch, lan, avoids_loopback, there, expected):
+def test_which_beacons_count(sender, source, hearers):
     """On Windows the receiver is bound to all addresses, so datagrams from any interface reach it."""
-    codec, heard = BeaconCodec([open_beacon_key("c")]), []
+    sent, heard = [], []
 
-    class Receiver:
-        def __init__(self) -> None:
-            self.sources = ["192.0.2.7", "127.0.0.1"]
+    def discovery(kind):
+        lan, is_keyless = KINDS[kind]
+        return Discovery(GROUP, 1, lan=lan, codec=BeaconCodec([open_beacon_key("c")]), is_keyless=is_keyless)
+
+    class Socket:
+        def __init__(self):
+            self.waiting = list(sent)
+
+        def sendto(self, datagram, address):
+            sent.append(datagram)
 
         def recvfrom(self, size):
-            if not self.sources:
+            if not self.waiting:
                 raise BlockingIOError
-            return codec.encode(Beacon(bytes(16), 7946, 1)), (self.sources.pop(0), 1)
+            return self.waiting.pop()[:size], (source, 1)
 
-    ips = [ifaddr.IP((each, 0, 0) if ":" in each else each, 8, "eth0") for each in there]
-    monkeypatch.setattr(ifaddr, "get_adapters", lambda: [ifaddr.Adapter("eth0", "eth0", ips)])
-    discovery = Discovery(GROUP, 1, lan=lan, codec=codec, avoids_loopback=avoids_loopback)
-    monkeypatch.setattr(discovery, "_join", lambda _, interface: discovery._senders.setdefault(interface))
-    discovery._update_interfaces(Receiver())
-    discovery._drain(Receiver(), lambda _, source: heard.append(source), ignore)
-    assert heard == expected
-    assert ("127.0.0.1" in discovery.interfaces) == ("127.0.0.1" in expected)
+    announcer = discovery(sender)
+    announcer._senders[source] = Socket()
+    announcer.announce(Beacon(bytes(16), 7946, 1))
+    for kind in KINDS:
+        discovery(kind)._drain(Socket(), lambda *_, kind=kind: heard.append(kind), pytest.fail)
+    assert heard == hearers
 
 
 async def hear_own_beacon_on(count):
