@@ -38,7 +38,7 @@ def page(node: NodeProcess, **query: object) -> dict[str, Any]:
 
 def lines(node: NodeProcess, **query: object) -> list[dict[str, Any]]:
     answer = ask(node, NDJSON, **query)
-    assert (answer.status, answer.headers["content-type"]) == (200, NDJSON)
+    assert (answer.status, answer.headers["content-type"]) == (200, f"{NDJSON}; charset=utf-8")
     return [json.loads(line) for line in answer.body.splitlines()]
 
 
@@ -206,7 +206,7 @@ def test_an_invalid_since_is_refused(node: NodeProcess, since: str) -> None:
 def test_ndjson_comes_when_it_is_asked_for(node: NodeProcess, accept: str) -> None:
     """The node sends NDJSON if the header Accept prefers it."""
     answer = ask(node, accept, prefix="p/")
-    assert answer.headers["content-type"] == NDJSON
+    assert answer.headers["content-type"] == f"{NDJSON}; charset=utf-8"
     assert len(answer.body.splitlines()) == COUNT
 
 

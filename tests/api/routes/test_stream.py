@@ -43,7 +43,7 @@ async def test_the_same_stream_comes_as_server_sent_events() -> None:
     async with live() as it:
         client = await it.get("/v1/stream?prefix=a/")
         head = await client.until(b"\r\n\r\n")
-        assert b"content-type: text/event-stream\r\n" in head
+        assert b"content-type: text/event-stream; charset=utf-8\r\n" in head
         assert b"cache-control: no-store, no-transform\r\n" in head
         start = (await client.until(b"\n\n\r\n")).decode().partition(": keep-alive\nid: ")[2].strip()
         assert start.startswith(f"{it.node.boot}.0.")
