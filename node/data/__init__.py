@@ -6,6 +6,7 @@ These parts deal with a wrong clock:
    the time that it needs.
 2. `node/data/clock_watch.py` notices jumps, and restores the records that a wrong clock has ended or stamped
    ahead. `node/data/suspects.py` finds the true times of the latter.
+   `node/data/floors_ahead.py` keeps the floors of a node that boots behind.
 3. Whoever reads a stored time asks `validator/stored_time.py` whether it counts. No merge does.
 4. `node/apps/alerts/checks/future_reports.py` decides which time counts for a report that a wrong clock has
    stamped.

@@ -19,6 +19,11 @@ pytestmark = pytest.mark.heavy
 HOUR_S = 3_600
 
 
+def set_offset(file, ahead_s):
+    file.with_name("next").write_text(str(ahead_s))
+    file.with_name("next").replace(file)
+
+
 def has_value(node, name):
     return node.ask("GET", f"/v1/series/{name}").status == 200
 
@@ -84,11 +89,7 @@ def test_a_signed_floor_hides_values_up_to_its_signed_time(tmp_path):
 @pytest.mark.parametrize("restarts", [False, True])
 def test_the_floor_of_a_clock_that_was_ahead_erases_no_later_value(tmp_path, restarts):
     offset = tmp_path / "offset"
-
-    def set_clock(ahead_s):
-        (tmp_path / "next").write_text(str(ahead_s))
-        (tmp_path / "next").replace(offset)
-
+    set_clock = partial(set_offset, offset)
     set_clock(HOUR_S)
     with cluster() as c:
         c.constants["time.time_ns"] = partial(offset_time_ns, offset)
@@ -109,3 +110,53 @@ def test_the_floor_of_a_clock_that_was_ahead_erases_no_later_value(tmp_path, res
         c.add()
         c.wait_linked()
         wait_until(lambda: all(has_value(each, "w/k") for each in c.nodes), "both nodes have the value")
+
+
+def test_a_name_stays_retracted_if_the_only_node_with_its_floor_boots_behind(tmp_path):
+    offset = tmp_path / "offset"
+    set_clock = partial(set_offset, offset)
+    set_clock(0)
+    with cluster() as c:
+        b = c.add("--data-dir", str(tmp_path / "b")).wait_ready()
+        assert b.ask("PUT", "/v1/series/road/a7", "closed").status == 201
+        assert b.ask("PUT", "/v1/series/road/a8", "open").status == 201
+        b.kill()
+        c.constants = {"time.time_ns": partial(offset_time_ns, offset)}
+        a = c.add("--data-dir", str(tmp_path / "a")).wait_ready()
+        assert a.ask("DELETE", "/v1/series/road/a7").status == 200
+        a.kill()
+        set_clock(-40 * 60)
+        a.start().wait_logged("deleted a floor")
+        set_clock(0)
+        b.start()
+        c.wait_linked()
+        wait_until(partial(has_value, a, "road/a8"), "the values have arrived")
+        for node in c.nodes:
+            wait_until(lambda node=node: [r["raw"] for r in node.listing()] == ["open"], "one value is left")
+            assert node.ask("GET", "/v1/series/road/a7").status == 404
+
+
+def test_a_floor_that_returns_is_saved_again_and_erases_no_value_set_since_the_boot(tmp_path):
+    set_clock = partial(set_offset, tmp_path / "offset")
+    set_clock(0)
+    with cluster() as c:
+        c.constants["time.time_ns"] = partial(offset_time_ns, tmp_path / "offset")
+        node = c.add("--data-dir", str(tmp_path / "data")).wait_ready()
+        assert [node.ask("DELETE", f"/v1/series/w/{name}").status for name in ("gone", "online")] == [
+            200,
+            200,
+        ]
+        node.kill()
+        set_clock(-40 * 60)
+        node.start().wait_ready()
+        assert node.ask("PUT", "/v1/series/w/online", "yes").status == 201
+        set_clock(0)
+        node.wait_logged("restored the floors")
+        assert node.ask("PUT", "/v1/series/w/other", "follows the floor into the journal").status == 201
+        node.kill()
+        node.start().wait_ready()
+        assert node.get("/v1/series/w/online")["raw"] == "yes"
+        floors = [
+            node.ask("GET", f"/v1/records/{quote(floor_id(NAME, name))}") for name in ("w/gone", "w/online")
+        ]
+        assert [floor.status for floor in floors] == [410, 404]
