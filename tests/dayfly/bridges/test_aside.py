@@ -9,8 +9,9 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from dayfly import Client, NodeRefused, NodeUnreachable, ReceivedRecord
-from dayfly.bridges.aside import Aside, Unsendable, name_of
+from dayfly import Client, NodeRefused, NodeUnreachable, ReceivedRecord, Retraction
+from dayfly.bridges.aside import Aside, Unsendable
+from dayfly.bridges.name_line import name_of
 from dayfly.bridges.sink import BatchRunner, BatchSink, SinkRunner
 from dayfly.client.progress import Delivery, Progress, Seen
 from node.delivery.failure import Failure
@@ -29,6 +30,7 @@ class World:
     def __init__(self, answer, takes_s=0):
         self.answer, self.takes_s = answer, takes_s
         self.records, self.retracted, self.tries, self.done, self.said = {}, set(), [], [], []
+        self.arrived = []
         self.is_down = False
         self.wall_ms = 0
         self._feed, self._unread = trio.open_memory_channel(10_000)
@@ -43,6 +45,10 @@ class World:
     def feed(self, id):
         self._feed.send_nowait([Delivery(self.records[id], "", "")])
 
+    def retract(self, id, name=""):
+        self.records[f"retraction of {id}"] = Retraction(id, time_stamp=len(self.records), name=name)
+        self.feed(f"retraction of {id}")
+
     def newest(self, name):
         if self.is_down:
             raise NodeUnreachable("down")
@@ -51,6 +57,8 @@ class World:
 
     @contextmanager
     def ask(self, method, path):
+        if self.is_down:
+            raise NodeUnreachable("down")
         id = path.rpartition("/")[2]
         if id in self.retracted or id not in self.records:
             error = NodeRefused.__new__(NodeRefused)
@@ -59,21 +67,23 @@ class World:
         yield SimpleNamespace(decode=lambda kind: self.records[id])
 
     async def send(self, record):
-        assert record.raw == f"text of {record.id}"
+        assert isinstance(record, Retraction) or record.raw == f"text of {record.id}"
         self.tries.append((record.id, trio.current_time()))
         await trio.sleep(self.takes_s)
-        return self.answer(record)
+        if (failure := self.answer(record)) is None:
+            self.arrived.append(record.id)
+        return failure
 
     async def send_batch(self, records):
         return [await self.send(record) for record in records]
 
-    def start(self, nursery, *, batches=False, only_current=False):
+    def start(self, nursery, *, batches=False, only_current=False, parallel=1):
         aside = Aside(self, lambda: self.wall_ms, self.said.append, only_current=only_current)
         callbacks = lambda delivery: self.done.append(delivery.record.id), lambda *_: None
         if batches:
             self.runner = BatchRunner(BatchSink(self.send_batch, 10), *callbacks, aside)
         else:
-            self.runner = SinkRunner(Sink(self.send), *callbacks, aside)
+            self.runner = SinkRunner(Sink(self.send, parallel), *callbacks, aside)
         nursery.start_soon(self.runner.run, self._unread.receive)
 
     def times(self, id):
@@ -143,17 +153,133 @@ async def test_slow_failures_leave_new_records_half_of_the_time(autojump_clock, 
 
 
 @both_runners
-@pytest.mark.parametrize(("attributes", "is_fed"), [({}, True), ({}, False), ({"ends": "delete"}, True)])
-async def test_a_value_is_not_tried_after_a_later_one(autojump_clock, nursery, batches, attributes, is_fed):
+@pytest.mark.parametrize("attributes", [{}, {"ends": "delete"}])
+async def test_a_value_ends_when_a_later_one_is_delivered(autojump_clock, nursery, batches, attributes):
     world = World(lambda record: REFUSED if record.id == "old" else None)
     world.start(nursery, batches=batches)
     world.post("old", series="lamp")
     await trio.sleep(0.5)
-    world.post("new", series="lamp", is_fed=is_fed, **attributes)
+    world.post("new", series="lamp", **attributes)
     await trio.sleep(100)
-    assert world.times("old") == [0]
-    assert world.done == ["old", "new"][: 1 + is_fed]
-    assert world.said == ["old: its name has a later value; the record is skipped"]
+    assert world.tries == [("old", 0), ("old", 0.5), ("new", 0.5)]
+    assert world.done == ["old", "new"]
+    assert world.said[0] == "old: its name has a later value; the record is skipped"
+
+
+async def test_a_later_value_that_only_the_node_has_ends_none(autojump_clock, nursery):
+    answers = iter([REFUSED])
+    world = World(lambda record: next(answers, None))
+    world.start(nursery)
+    world.post("old", series="lamp")
+    world.post("new", series="lamp", is_fed=False)
+    await trio.sleep(100)
+    assert world.arrived == ["old"]
+
+
+async def test_a_value_that_came_after_a_later_one_is_not_tried_again(autojump_clock, nursery):
+    world = World(lambda record: REFUSED if record.id == "old" else None)
+    world.start(nursery)
+    world.post("old", series="lamp", is_fed=False)
+    world.post("new", series="lamp")
+    world.feed("old")
+    await trio.sleep(100)
+    assert (world.times("old"), world.done) == ([0], ["new", "old"])
+
+
+async def set_twice_a_second(world, count, *names):
+    for number in range(count):
+        for name in names:
+            world.post(f"{name}{number}", series=name)
+        await trio.sleep(0.5)
+
+
+def ids(name, count, but=()):
+    return [f"{name}{number}" for number in range(count) if f"{name}{number}" not in but]
+
+
+@both_runners
+@pytest.mark.parametrize("failure", [REFUSED, Failure("500")], ids=["403", "500"])
+@pytest.mark.parametrize("bad", [(), ("t6",), ("t20",), ("t6", "t7", "t8", "t30", "t31")], ids=str)
+@pytest.mark.parametrize("end_s", [5.3, 23.1, 23.4, 52.8])
+async def test_a_short_failure_costs_no_value(autojump_clock, nursery, batches, failure, bad, end_s):
+    """The `bad` values always fail. The first of the outage is t6."""
+    world = World(
+        lambda record: failure if 3 <= trio.current_time() < end_s or record.id in bad else None, 0.01
+    )
+    world.start(nursery, batches=batches)
+    await set_twice_a_second(world, 120, "t")
+    await trio.sleep(100)
+    assert (world.arrived, world.done) == (ids("t", 120, but=bad), ids("t", 120))
+    assert len(world.tries) < 400
+
+
+async def test_a_line_needs_no_new_value_to_be_tried(autojump_clock, nursery):
+    world = World(lambda record: REFUSED if trio.current_time() < 3000 else None, 0.01)
+    world.start(nursery)
+    await set_twice_a_second(world, 10, "t")
+    await trio.sleep(3600)
+    assert world.arrived == ids("t", 10)
+
+
+@pytest.mark.parametrize("takes_s", [0.01, 0.2])
+async def test_a_line_that_waits_or_drains_holds_up_no_other_name(autojump_clock, nursery, takes_s):
+    world = World(
+        lambda record: REFUSED if record.id[0] == "t" and trio.current_time() < 20.3 else None, takes_s
+    )
+    world.start(nursery)
+    await set_twice_a_second(world, 100, "t", "u")
+    await trio.sleep(100)
+    assert sorted(world.arrived, key=lambda id: id[0]) == ids("t", 100) + ids("u", 100)
+    assert max(world.times(f"u{number}")[0] - number / 2 for number in range(100)) < 5 * takes_s
+
+
+async def test_a_line_drains_beside_one_that_fails_slowly(autojump_clock, nursery):
+    async def send(record):
+        await trio.sleep(1 if record.id[0] == "t" else 0)
+        return await plain_send(record)
+
+    world = World(lambda record: REFUSED if record.id[0] == "t" or trio.current_time() < 20 else None, 0.01)
+    plain_send, world.send = world.send, send
+    world.start(nursery)
+    await set_twice_a_second(world, 80, "t", "u")
+    await trio.sleep(3)
+    assert world.arrived == ids("u", 80)
+
+
+async def test_lines_drain_side_by_side_as_far_as_the_sink_allows(autojump_clock, nursery):
+    world = World(lambda record: REFUSED if trio.current_time() < 10 else None, takes_s=0.8)
+    world.start(nursery, parallel=8)
+    await set_twice_a_second(world, 20, *"abcd")
+    await trio.sleep(40)
+    assert len(world.done) == 80
+
+
+@pytest.mark.parametrize(
+    ("id", "name", "later"), [("a", "", "a"), ("floor", "lamp", "b")], ids=["id", "name"]
+)
+async def test_a_retraction_ends_when_a_later_record_is_delivered(autojump_clock, nursery, id, name, later):
+    world = World(lambda record: REFUSED if isinstance(record, Retraction) else None)
+    world.start(nursery)
+    world.retract(id, name)
+    world.post("other", series="door")
+    await trio.sleep(100)
+    assert world.done == ["other"]
+    world.post(later, series="lamp")
+    await trio.sleep(1)
+    assert world.done == ["other", id, later]
+    world.tries.clear()
+    await trio.sleep(1000)
+    assert world.tries == []
+
+
+@both_runners
+async def test_a_stop_ends_the_wait_of_a_line(autojump_clock, batches):
+    world = World(lambda record: REFUSED)
+    async with trio.open_nursery() as nursery:
+        world.start(nursery, batches=batches)
+        await set_twice_a_second(world, 200, "t")
+        world.runner.stop()
+    assert (world.done, trio.current_time()) == ([], 100)
 
 
 async def test_an_alarm_outlives_a_value_that_was_posted_before_it_rang(autojump_clock, nursery):
@@ -162,10 +288,10 @@ async def test_an_alarm_outlives_a_value_that_was_posted_before_it_rang(autojump
     world.start(nursery)
     world.post("report", is_fed=False)
     world.post("size", series="backup", is_fed=False)
-    world.post("alarm", series="backup", planned="0")
-    world.newest = lambda name: world.records["size"]  # An alarm ranks by the time of the last report.
+    world.post("alarm", series="backup", planned="0")  # An alarm ranks by the time of the last report.
+    world.feed("size")
     await trio.sleep(100)
-    assert (world.times("alarm"), world.done) == ([0, 1], ["alarm"])
+    assert (world.times("alarm"), world.done) == ([0, 1], ["size", "alarm"])
 
 
 async def test_a_slow_answer_of_the_node_brings_back_no_retracted_value(autojump_clock, nursery, monkeypatch):
@@ -296,11 +422,11 @@ def test_a_command_gets_what_it_has_failed_on_also_after_a_restart(node, tmp_pat
         client.retract("jobs/2")
         first.wait_for("jobs/2: it was retracted meanwhile; the record is skipped")
         first.process.terminate()
-        first.wait_for("3 set aside and not delivered; the next start tries again")
+        first.wait_for("4 set aside and not delivered; the next start tries again")
     up.touch()
     with running(*watch):
         wait_until(lambda: "three" in notes.read_text(), "the rest is worked on")
-    assert notes.read_text().split() == ["easy", "one", "new", "three"]
+    assert notes.read_text().split() == ["easy", "one", "old", "new", "three"]
 
 
 @pytest.mark.parametrize(
