@@ -79,7 +79,7 @@ def test_a_command_gets_what_was_retracted_while_it_was_stopped_until_it_succeed
             wait_until(log.exists, "the command has run")
             watch.stop()
         client.retract_series("news/1")
-        new = client.set("news/1", "right")
+        new = client.set("news/2", "right")
         with watching(tmp_path, state, node, *arguments) as watch:
             wait_until(lambda: new.id in log.read_text(), "the later ones pass", 60)
             mended.touch()
