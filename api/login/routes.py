@@ -11,6 +11,7 @@ from quart import Blueprint, Response, request
 from api.access.browser import set_cookie
 from api.access.grant import Grant, Need, needs
 from api.access.policy import Exemption, exempt
+from api.access.proxies import FORWARDED
 from api.access.rules import WRONG_GUESS
 from api.access.sessions import RENEW_AFTER_S, Login, Session, Sessions, Term
 from api.errors import Problem
@@ -20,6 +21,7 @@ from api.http.reply import json_response
 from api.login.passwords import Passwords
 from api.openapi.declare import JSON, ResponseDoc, operation
 from api.routes.posting import body_bytes
+from node.settings.config import Config
 
 _HEADERS: Final = {"content-type": JSON, "cache-control": "no-store"}
 
@@ -36,7 +38,9 @@ class SessionView(msgspec.Struct, frozen=True):
     """Who the client is, and the prefixes of the ids that it may use; an empty prefix is everything. `kind`
     is empty without a session, and `ended` then says why its cookie no longer counts. An account may only
     upload and watch videos. `named_tokens` is whether `dayfly token add` works on this node. `remembered`
-    is whether the session began with `remember`, and `encode` whether the client may have videos encoded."""
+    is whether the session began with `remember`, and `encode` whether the client may have videos encoded.
+    `https_url` is where the client reaches this node over HTTPS, if it has asked without a session and over
+    plain HTTP, and the node has a certificate."""
 
     kind: Literal["", "token", "account", "setting"]
     name: str
@@ -47,6 +51,7 @@ class SessionView(msgspec.Struct, frozen=True):
     ended: Literal["", "expired", "revoked"] = ""
     remembered: bool = False
     encode: bool = False
+    https_url: str = ""
 
 
 _DECODER: Final = msgspec.json.Decoder(LoginBody)
@@ -56,7 +61,7 @@ SESSION_PATH: Final = "/v1/session"
 _VIEW: Final = ResponseDoc(200, "The client's rights.", {JSON: SessionView})
 
 
-def make_blueprint(sessions: Sessions, passwords: Passwords) -> Blueprint:
+def make_blueprint(sessions: Sessions, passwords: Passwords, config: Config) -> Blueprint:
     routes = Blueprint("session", __name__)
 
     @routes.post(SESSION_PATH)
@@ -88,7 +93,8 @@ def make_blueprint(sessions: Sessions, passwords: Passwords) -> Blueprint:
             view = _view(sessions, _without_session(sessions))
             if not view.read and sessions.access.named is not None:  # The page then asks for nothing else.
                 sessions.access.named.note_refused_login()
-            return json_response(msgspec.structs.replace(view, ended=found or ""), _HEADERS)
+            view = msgspec.structs.replace(view, ended=found or "", https_url=_https_url(config))
+            return json_response(view, _HEADERS)
         headers, now_s = _HEADERS, sessions.now_s()
         if now_s - found.session.renewed_s >= RENEW_AFTER_S:
             headers = _with_cookie(sessions, replace(found.session, renewed_s=now_s))
@@ -152,6 +158,18 @@ def _with_cookie(sessions: Sessions, session: Session) -> dict[str, str]:
     age_s = session.end_s - sessions.now_s() if session.term is Term.REMEMBERED else None
     cookie = set_cookie(list(request.scope["headers"]), sessions.sign(session), age_s, secure=_is_https())
     return {**_HEADERS, "set-cookie": cookie}
+
+
+def _https_url(config: Config) -> str:
+    if config.http_cert is None or _is_https():
+        return ""
+    if config.public_url.startswith("https:"):
+        return config.public_url
+    if not FORWARDED.isdisjoint(name for name, _ in request.scope["headers"]):
+        return ""  # The port is a proxy's, which does not pass TLS on.
+    # One port serves both schemes, also if it is a published one.
+    has_port = request.host.rpartition(":")[2].isdigit()
+    return f"https://{request.host}{'' if has_port else ':80'}"
 
 
 def _is_https() -> bool:

@@ -166,12 +166,38 @@ def test_an_account_uploads_and_plays_a_video(node, tab):
     page.wait_for_function("() => document.querySelector('video')?.videoWidth > 0")
 
 
-def test_https_and_plain_http_on_one_port(browser, tmp_path):
+@pytest.fixture
+def both_schemes(tmp_path):
+    """The flags of a node with a certificate, which also serves plain HTTP."""
     key, pem = new_private_key(), tmp_path / "https.pem"
     pem.touch(0o600)
     pem.write_bytes(self_signed(key, [NAMED_HOST, "127.0.0.1"], round(time.time() * 1000)) + key)
-    flags = "--http-cert", str(pem), "--http-key", str(pem), "--http-plain", "--http-host", NAMED_HOST
-    with single(*flags, "--read-token", "peep") as node, browser.new_context(ignore_https_errors=True) as jar:
+    return "--http-cert", str(pem), "--http-key", str(pem), "--http-plain", "--http-host", NAMED_HOST
+
+
+def test_a_plain_page_on_another_machine_links_to_https_before_it_asks(browser, both_schemes):
+    flags = *both_schemes, "--read-token", "peep"
+    with single(*flags) as node, browser.new_context(ignore_https_errors=True) as jar:
+        page = jar.new_page()
+        secret, link = page.locator("#sign-in-secret"), page.get_by_role("link", name="Continue over HTTPS")
+        page.goto(f"http://127.0.0.1:{node.port}/")
+        expect(secret).to_be_visible()
+        page.goto(f"http://{NAMED_HOST}:{node.port}/?prefix=a#name=a")
+        expect(link).to_be_focused()
+        expect(secret).to_be_hidden()
+        assert violations(Tab(page, "")) == []
+        link.click()
+        expect(secret).to_be_visible()
+        assert page.url == f"https://{NAMED_HOST}:{node.port}/?prefix=a#name=a"
+        with single("--http-host", NAMED_HOST, "--read-token", "peep") as without_certificate:
+            page.goto(f"http://{NAMED_HOST}:{without_certificate.port}/")
+            expect(secret).to_be_visible()
+            shows(page, "#sign-in-help", "not encrypted")
+
+
+def test_https_and_plain_http_on_one_port(browser, both_schemes):
+    flags = *both_schemes, "--read-token", "peep"
+    with single(*flags) as node, browser.new_context(ignore_https_errors=True) as jar:
         page = jar.new_page()
         log_out = page.get_by_role("button", name="Log out")
         # Over plain HTTP, Chromium sends a Secure cookie only to its own machine.
@@ -181,6 +207,8 @@ def test_https_and_plain_http_on_one_port(browser, tmp_path):
             (NAMED_HOST, "https", "http", False),
         ):
             page.goto(f"{first}://{host}:{node.port}/")
+            if first == "http":
+                page.get_by_role("button", name="Log in without encryption").click()
             log_in(page, "peep")
             log_out.wait_for()
             page.reload()
@@ -191,7 +219,7 @@ def test_https_and_plain_http_on_one_port(browser, tmp_path):
                 page.wait_for_selector("#sign-in")
                 page.goto(f"{first}://{host}:{node.port}/")
             log_out.click()
-            shows(page, "#sign-in-help", "started with")
+            expect(page.locator("#sign-in")).to_be_visible()
             assert jar.cookies() == []
 
 

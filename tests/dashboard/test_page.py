@@ -110,7 +110,7 @@ def test_a_refusal_is_shown_in_the_words_of_the_api(demo: Cluster, open_tab: Ope
     tab.refusals = True
     assert tab.post("") == "Type a text to post."
     assert node.ask("PUT", "/v1/files/words/1", "one").status == 201
-    assert tab.post("two", "words/1") == node.ask("PUT", "/v1/records/words/1", "two").json()["detail"]
+    assert tab.post("two", "words/1") == node.ask("PUT", "/v1/series/words/1", "two").json()["detail"]
 
 
 def test_the_page_asks_for_credentials_when_the_node_needs_them(open_tab: OpenTab) -> None:

@@ -14,8 +14,6 @@ const LENGTHS = {
   "7d": "1 week",
   "30d": "30 days",
 };
-/** The node itself waits some seconds for the other nodes. */
-const TIMEOUT_MS = 20_000;
 
 /** `risk` is what a node may do that has not confirmed. An action without `about` needs no confirmation. */
 const ACTIONS = {
@@ -55,7 +53,8 @@ export class ActionDialog {
   constructor(noun, panel, refresh) {
     this.noun = noun;
     this.refresh = refresh;
-    this.job = { verb: "", name: "", target: "", busy: false };
+    /** @type {{verb: string, name: string, perform?: () => Promise<any[]>, busy: boolean}} */
+    this.job = { verb: "", name: "", busy: false };
     this.title = element("h2", { id: `${noun}-action-title` });
     this.name = element("p", { id: `${noun}-action-name`, className: "name" });
     this.about = element("p", { id: `${noun}-action-about`, className: "muted" });
@@ -97,10 +96,10 @@ export class ActionDialog {
     document.body.append(this.dialog, this.says);
   }
 
-  /** `target` is what the request names, if that is not the name that the user sees. */
-  open(verb, name, target = name) {
+  /** `perform` sends the request, and resolves to the kind of the outcome and its words. */
+  open(verb, name, perform = () => request(verb, name, this.length.value)) {
     if (this.job.busy && this.job.verb === verb && this.job.name === name && !ACTIONS[verb].about) return;
-    this.job = { verb, name, target, busy: false };
+    this.job = { verb, name, perform, busy: false };
     if (ACTIONS[verb].about) this.#show(this.job);
     else this.#run(this.job);
   }
@@ -130,27 +129,24 @@ export class ActionDialog {
     job.busy = true;
     this.confirm.ariaDisabled = "true";
     put(this.result, "Waiting for the nodes …");
-    const [kind, outcome] = await request(job, this.length.value);
+    const [kind, outcome] = await job.perform();
     job.busy = false;
     this.refresh();
     if (kind !== "good") return this.#show(job, kind, outcome);
-    put(this.says, visible(outcome));
+    put(this.says, visible(`${outcome} ${job.name}`));
     if (job === this.job) this.dialog.close();
   }
 }
 
-/** Return the kind of the outcome, and its words. */
-async function request({ verb, name, target }, length) {
+/** Return the kind of the outcome, its words, and the receipt if it was done. */
+export async function request(verb, target, length = "") {
   const { method, route, query = "", done, risk } = ACTIONS[verb];
   // A browser resolves these two in a path, even if they are percent-encoded.
   if (target === "." || target === "..")
     return ["bad", "A browser cannot send this name. Use the dayfly command."];
   const path = `/v1/${route}/${encodeURIComponent(target)}${verb === "Pause" ? `?for=${length}` : query}`;
-  const limit = new AbortController();
-  const timer = setTimeout(() => limit.abort(), TIMEOUT_MS);
   try {
-    // A login may take longer.
-    const sent = await send(path, { method, headers: {}, signal: limit.signal }, () => clearTimeout(timer));
+    const sent = await send(path, { method }, () => {});
     if (!sent) return ["bad", "Nothing has changed: this needs a login."];
     const { answer, receipt } = sent;
     if (!answer.ok) return ["bad", `Refused: ${receipt.detail ?? `status ${answer.status}`}`];
@@ -159,11 +155,13 @@ async function request({ verb, name, target }, length) {
       return [
         "partial",
         `${done} on ${reach.ok}/${plural(reach.of, "node")}.${caveats(reach, `may still ${risk}`)}`,
+        receipt,
       ];
-    if (!receipt.unconfirmed?.length) return ["good", `${done} ${name}`];
+    if (!receipt.unconfirmed?.length) return ["good", done, receipt];
     return [
       "partial",
       `${done} here, but not confirmed by ${receipt.unconfirmed.join(", ")}, which may still ${risk}.`,
+      receipt,
     ];
   } catch {
     return ["bad", "The node did not answer, so this may or may not be done. Try again."];

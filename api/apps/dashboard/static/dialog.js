@@ -26,7 +26,9 @@ export function addDialog(id, part, contentOf) {
   copies(copy, () => location.origin + addressOf({ ...currentView(), prefix: "", search: "" }));
   const head = element("div", { className: "line" }, title, copy, close);
   const content = element("div");
-  const body = element("div", { className: "body" }, head, content);
+  // The dialog covers the page's own place for the result of a retraction.
+  const result = element("p", { className: "result retraction", role: "status" });
+  const body = element("div", { className: "body" }, head, result, content);
   const dialog = element("dialog", { id, className: "detail" }, body);
   dialog.setAttribute("aria-labelledby", title.id);
   // The body fills the dialog, so only the backdrop has the dialog as its target. A drag that merely ends on
@@ -48,6 +50,7 @@ export function addDialog(id, part, contentOf) {
     opening.abort();
     opening = new AbortController();
     put(title, visible(subject));
+    result.replaceChildren();
     content.replaceChildren(...(subject ? contentOf(subject, opening.signal) : []));
     if (!subject) dialog.close();
     else if (!dialog.open) dialog.showModal();

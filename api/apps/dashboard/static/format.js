@@ -63,6 +63,21 @@ export function caveats({ ok, of, isolated, lost = [] }, risk, rest = "The other
   );
 }
 
+/** Whether all the nodes that a receipt calls lost have caught up. `nodes` are those of status.js. */
+export const areBack = (lost, nodes) =>
+  lost.length > 0 && lost.every((name) => nodes.some((node) => node.name === visible(name) && node.in_sync));
+
+const QUOTED_CHARS = 60;
+
+/** Put the beginning of a text in quotation marks. */
+export function quoted(raw) {
+  const chars = [...raw.slice(0, 2 * QUOTED_CHARS + 1).trim()];
+  return `“${chars.slice(0, QUOTED_CHARS).join("")}${chars.length > QUOTED_CHARS ? "…" : ""}”`;
+}
+
+/** Name a scheduled message by its text and its time. */
+export const planWords = ({ raw, due_at }, now) => `${quoted(raw)}, which is due at ${clock(due_at, now)}`;
+
 export function bytes(n) {
   if (n < 1024) return plural(n, "byte");
   const power = Math.min(Math.floor(Math.log2(n) / 10), 4);

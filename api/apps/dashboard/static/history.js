@@ -10,6 +10,7 @@ import { filePath, manifestIn } from "./file.js";
 import { age, bytes, clock, payload, visible } from "./format.js";
 import { put } from "./list.js";
 import { make, numberIn } from "./plot.js";
+import { mayRetract, retract } from "./retract.js";
 
 const PAGE_VALUES = 100;
 /** About one point for each pixel of the widest plot. */
@@ -39,9 +40,15 @@ class NameHistory {
   plotState = "Loading the plot …";
   /** Why the current value and the page are missing. Often the reason is the same, so only one is shown. */
   troubles = { current: "", page: "" };
-  currentDigest = "";
+  /** @type {any} The current value, or null. */
+  record = null;
   current = make("p", "current");
   age = make("p", "muted", "Loading …");
+  retract = element(
+    "button",
+    { className: "quiet", hidden: true, onclick: () => this.#retract() },
+    "Retract",
+  );
   range = make("p", "range muted");
   trouble = element("p", { className: "warning", role: "status" });
   plotNote = element("p", { className: "plot-note", role: "status", hidden: true });
@@ -76,7 +83,7 @@ class NameHistory {
     this.table = element("table", { tabIndex: -1, ariaLabel: "Values, newest first" }, head, this.rows);
     this.list = element("div", { hidden: true }, this.range, this.table, this.pager);
     const plot = [this.plotNote, this.chart.leftOut, this.chart.element];
-    this.parts = [this.current, this.age, this.trouble, ...plot, this.list];
+    this.parts = [this.current, make("div", "age", this.age, this.retract), this.trouble, ...plot, this.list];
     keepLoading(() => this.#loadCurrent(), closed, PAGE_PAUSE_FACTOR);
     keepLoading(() => hasSelection(this.rows) || this.#loadPage(), closed, PAGE_PAUSE_FACTOR);
     keepLoading(() => this.#loadPlot(), closed, PLOT_PAUSE_FACTOR);
@@ -91,13 +98,19 @@ class NameHistory {
     this.table.scrollIntoView();
   }
 
+  async #retract() {
+    await retract(this.record);
+    await Promise.all([this.#loadCurrent(), this.#loadPage(), this.#loadPlot()]);
+  }
+
   /** The list's first value may not be the current one: a delete over ntfy's route leaves the history. */
   async #loadCurrent() {
     const { body, trouble } = await askAbout("series", this.name, {}, LARGE_TIMEOUT_MS);
     this.#showTrouble({ current: trouble });
     put(this.age, body ? `Current value, ${age(this.now() - body.time_stamp)}` : "");
-    if (body?.digest === this.currentDigest) return;
-    this.currentDigest = body?.digest ?? "";
+    this.retract.hidden = !body || !mayRetract(body);
+    if (body?.digest === this.record?.digest) return;
+    this.record = body && { attributes: {}, ...body };
     const number = body && numberIn(body);
     this.current.classList.toggle("number", Boolean(number));
     this.current.replaceChildren(...(number ? [number.shown] : body ? titledContentOf(body) : []));

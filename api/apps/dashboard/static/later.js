@@ -1,11 +1,12 @@
 // The panel of scheduled messages.
 // Plans are hidden records, which no feed brings, so it polls.
 
-import { ActionDialog } from "./action.js";
-import { ask } from "./ask.js";
+import { ActionDialog, request } from "./action.js";
+import { ask, askAbout } from "./ask.js";
 import { element } from "./dom.js";
-import { clock, count, duration, visible } from "./format.js";
+import { clock, count, duration, planWords, visible } from "./format.js";
 import { List } from "./list.js";
+import { listed } from "./names.js";
 import { offers } from "./session.js";
 
 /** The node lists the checks too, so the pause between two polls grows with them: 12 s for 1,000 names. */
@@ -45,8 +46,40 @@ function offerCancel(row, { name, plan, heading }, dialog) {
   row.lastChild.hidden = !offers("retract", plan.id);
   Object.assign(row.lastChild.firstChild, {
     ariaLabel: `Cancel ${visible(heading || name)}`,
-    onclick: () => dialog.open("Cancel", heading || name, plan.id),
+    onclick: () => dialog.open("Cancel", heading || name, () => cancel(name, plan)),
   });
+}
+
+/**
+ * Cancel a message, unless it has stopped waiting while the question was open: the same request would then
+ * retract a posted message, or miss the one that has replaced it. Return the kind of the outcome, and its words.
+ */
+async function cancel(name, plan) {
+  const waiting = async () => (await listed(name, { brief: true }))?.plan;
+  const successor = (other) =>
+    other && !other.expects ? ` Another message waits under this name: ${planWords(other, Date.now())}.` : "";
+  let current;
+  try {
+    current = await waiting();
+  } catch {
+    return [
+      "bad",
+      "The node did not say whether the message still waits, so nothing was cancelled. Try again.",
+    ];
+  }
+  if (current?.id !== plan.id || current.planned !== plan.planned) {
+    const { body } = await askAbout("records", plan.id);
+    const fate = body
+      ? `It was posted at ${clock(body.time_stamp, Date.now())}; you can retract it in its row.`
+      : "It no longer waits.";
+    return ["partial", `Nothing was cancelled. ${fate}${successor(current)}`];
+  }
+  const [kind, words, receipt] = await request("Cancel", plan.id);
+  if (!receipt) return [kind, words];
+  // The request may have waited for a login, or on a slow link. Only a posted value has a `current`.
+  const posted = receipt.current ? " It had just been posted, and is now retracted." : "";
+  const news = posted + successor(await waiting().catch(() => null));
+  return news ? ["partial", `${kind === "good" ? `${words}.` : words}${news}`] : [kind, words];
 }
 
 export class Later {

@@ -11,8 +11,8 @@ let pending = null;
 
 /**
  * Ask until the node accepts the login. Resolves to the session, or to null if the user cancels.
- * @param {{why: string, required: boolean, namedTokens: boolean}} options `required`: the page is of no use
- *   without a login
+ * @param {{why: string, required: boolean, namedTokens: boolean, httpsUrl: string}} options `required`: the
+ *   page is of no use without a login. `httpsUrl`: where this node serves HTTPS, if this page is plain.
  * @param {(fields: Record<string, any>) => Promise<Response>} submit
  */
 export function askLogin(options, submit) {
@@ -20,7 +20,7 @@ export function askLogin(options, submit) {
   return pending;
 }
 
-function show({ why, required, namedTokens }, submit, resolve) {
+function show({ why, required, namedTokens, httpsUrl }, submit, resolve) {
   const muted = (text) => element("span", { className: "muted" }, text);
   const words = element("p", { id: "sign-in-why", role: "alert" }, why);
   const secret = element("input", {
@@ -43,6 +43,20 @@ function show({ why, required, namedTokens }, submit, resolve) {
     { type: "button", className: "quiet", hidden: required, onclick: () => dialog.close() },
     "Cancel",
   );
+  const buttons = element("div", { className: "line" }, cancel);
+  const fields = [
+    element("label", { htmlFor: user.id }, "User ", muted("leave empty for a token")),
+    user,
+    element("label", { htmlFor: secret.id }, "Token or password"),
+    secret,
+    element("label", { className: "remember" }, remember, "Remember this device for 30 days"),
+  ];
+  const askForSecret = () => {
+    buttons.before(...fields);
+    buttons.append(element("button", { className: "strong" }, "Log in"));
+    buttons.after(element("div", { id: "sign-in-help", className: "muted" }, ...help(namedTokens)));
+    secret.focus();
+  };
   const form = element(
     "form",
     {},
@@ -55,14 +69,11 @@ function show({ why, required, namedTokens }, submit, resolve) {
       muted(`at ${location.host}`),
     ),
     words,
-    element("label", { htmlFor: user.id }, "User ", muted("leave empty for a token")),
-    user,
-    element("label", { htmlFor: secret.id }, "Token or password"),
-    secret,
-    element("label", { className: "remember" }, remember, "Remember this device for 30 days"),
-    element("div", { className: "line" }, cancel, element("button", { className: "strong" }, "Log in")),
-    element("div", { id: "sign-in-help", className: "muted" }, ...help(namedTokens)),
+    buttons,
   );
+  // A page from the browser's own machine counts as secure.
+  if (httpsUrl && !isSecureContext) buttons.before(offerHttps(httpsUrl, askForSecret));
+  else askForSecret();
   const dialog = element("dialog", { id: "sign-in" }, form);
   dialog.setAttribute("aria-labelledby", "sign-in-title");
   const { title } = document;
@@ -99,6 +110,28 @@ function show({ why, required, namedTokens }, submit, resolve) {
   dialog.showModal();
 }
 
+/** Return the step before the fields, which a password manager could fill. `onDeclined` replaces it. */
+function offerHttps(httpsUrl, onDeclined) {
+  const href = httpsUrl + location.pathname + location.search + location.hash;
+  const decline = () => {
+    offer.remove();
+    onDeclined();
+  };
+  const offer = element(
+    "div",
+    { id: "sign-in-https" },
+    element(
+      "p",
+      {},
+      "This page is not encrypted, so others on the network could read your token or password.",
+    ),
+    element("a", { href, autofocus: true }, "Continue over HTTPS"),
+    element("p", { className: "muted" }, "The browser warns until it trusts the node's certificate."),
+    element("button", { type: "button", className: "quiet", onclick: decline }, "Log in without encryption"),
+  );
+  return offer;
+}
+
 function help(namedTokens) {
   const lines = namedTokens
     ? [
@@ -121,7 +154,7 @@ function help(namedTokens) {
       element(
         "p",
         { className: "warning" },
-        "This page is not encrypted: others on the network can read what you send. Use https:// if the node has it.",
+        "This page is not encrypted: others on the network can read what you send.",
       ),
     );
   return lines;

@@ -19,6 +19,7 @@ import { offerPhone } from "./phone.js";
 import { PostForm } from "./post.js";
 import { Propagation } from "./propagation.js";
 import { start as startRecord } from "./record.js";
+import { reviewRetraction } from "./retract.js";
 import { checkSession, enter, onSession, readsEverything, session } from "./session.js";
 import { Status } from "./status.js";
 import { Steps } from "./steps.js";
@@ -54,6 +55,7 @@ const status = new Status((nodes, others) => {
     cluster.show(nodes);
     cluster.others(others);
     post.review(nodes);
+    reviewRetraction(nodes);
     steps.show(status.node, nodes);
   }
   line.named(nodes[0].name);

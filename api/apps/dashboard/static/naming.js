@@ -10,6 +10,8 @@ const RAW_PICTURE_NAME = /\.(dng|cr[23w]|nef|nrw|arw|raf|orf|rw2|pef|srw)$/i;
 const VIDEO_NAME = /\.(mov|mp4|m4v|mkv|webm|avi|3gp|m2?ts|mpe?g|wmv|flv|vob)$/i;
 /** How much of a file is in memory while its mark is computed. */
 const READ_BYTES = 4 * 1024 * 1024;
+/** How many names with a suffix are tried. Each retraction of a picture uses one up, for the TTL. */
+const SUFFIXES_MAX = 20;
 const BASE32 = "0123456789abcdefghjkmnpqrstvwxyz";
 
 /** Return an id or a prefix up to its last slash. */
@@ -51,8 +53,8 @@ export const isPicture = ({ type, name }) =>
   [PICTURE_NAME, RAW_PICTURE_NAME, VIDEO_NAME].some((pattern) => pattern.test(name));
 
 /**
- * Yield the names to try until the node takes one. All but the last are the same each time, so a file that is
- * sent twice stays one.
+ * Yield the names to try until the node takes one. They are the same each time, so a file that is sent twice
+ * stays one.
  *
  * A picture's name is never used as it is: it is free again when its file has expired, and an inbox would then
  * replace its copy.
@@ -66,8 +68,7 @@ export async function* namesFor(file, signal) {
   const suffix = (mark) => `-${mark.toString(16).padStart(8, "0")}${ending}`;
   const mark = await markOf(file, signal);
   if (isPicture(file) && stem !== safeStem) yield stem + suffix(mark);
-  yield safeStem + suffix(mark);
-  yield safeStem + suffix(crypto.getRandomValues(new Uint32Array(1))[0]);
+  for (let step = 0; step < SUFFIXES_MAX; step += 1) yield safeStem + suffix((mark + step) >>> 0);
 }
 
 /**

@@ -3,10 +3,9 @@
 import { onNavigate } from "./address.js";
 import { copies } from "./copy.js";
 import { $ } from "./dom.js";
-import { manifestIn } from "./file.js";
-import { caveats, count, plural, shellWord, visible } from "./format.js";
+import { areBack, caveats, count, planWords, plural, shellWord, visible } from "./format.js";
 import { put } from "./list.js";
-import { currentOf } from "./names.js";
+import { listed } from "./names.js";
 import { newId, targetOf, topicOf } from "./naming.js";
 import { may, offers, onSession, prefixWords, send, session } from "./session.js";
 
@@ -58,7 +57,8 @@ export class PostForm {
     const url = `${location.origin}/v1/records`;
     let target = `--data-raw ${body} ${shellWord(url + query)}`;
     if (id) {
-      target = `-X PUT --data-raw ${body} ${shellWord(`${url}/${encodeURIComponent(id)}${query}`)}`;
+      const path = `${pathOfName(id)}${wait ? "&wait=all" : ""}`;
+      target = `-X PUT --data-raw ${body} ${shellWord(location.origin + path)}`;
     } else if (prefix) {
       // The route takes no prefix, so the shell makes the rest of the id.
       const start = shellWord(`${url}/${encodeURIComponent(prefix)}`);
@@ -67,29 +67,32 @@ export class PostForm {
     $("post-curl").textContent = visible(`curl${login} ${target}`);
     const options = [
       wait && "--wait all",
-      id && `--id ${shellWord(id)}`,
       prefix && `--prefix ${shellWord(prefix)}`,
       login && cliLogin,
     ].filter(Boolean);
+    // `dayfly post --id` would refuse a used id.
+    const operands = id ? [shellWord(id), body] : [body];
     const words = [
-      "dayfly post",
+      id ? "dayfly set" : "dayfly post",
       ...options,
       `--node ${shellWord(location.origin)}`,
-      body.startsWith("-") ? "--" : "",
-      body,
+      [id, raw].some((operand) => operand.startsWith("-")) ? "--" : "",
+      ...operands,
     ];
     $("post-cli").textContent = visible(words.filter(Boolean).join(" "));
   }
 
   /** Take back a result that calls nodes lost, once they have caught up. */
   review(nodes) {
-    const isBack = (name) => nodes.some((node) => node.name === visible(name) && node.in_sync);
-    if (this.lost.length && this.lost.every(isBack)) this.#show("", "");
+    if (areBack(this.lost, nodes)) this.#show("", "");
   }
 
   async #post() {
     if (this.busy) return;
     const values = formValues();
+    // A success empties the form, so the second click of a double click finds nothing to post.
+    const hasSucceeded = ["good", "partial"].includes($("post-result").dataset.kind);
+    if (hasSucceeded && !values.raw && !$("post-id").value) return;
     if (!offers("post", values.id || values.prefix)) return this.#show("bad", "Nothing was posted.");
     if (!values.raw) return this.#show("bad", "Type a text to post.");
     this.busy = true;
@@ -111,26 +114,23 @@ export class PostForm {
 
   async #send({ raw, id, prefix, wait }) {
     const typedId = $("post-id").value;
-    const query = wait ? `?wait=all&timeout=${TIMEOUT}` : "";
+    const query = wait ? `wait=all&timeout=${TIMEOUT}` : "";
     const refused = (why) => this.#show("bad", why);
     // Without an id, the node would choose the first topic of a limited token.
     const body = JSON.stringify({ raw, id: id || prefix + newId() });
     const headers = { "content-type": "application/json" };
-    let sent = await send(`/v1/records${query}`, { method: "POST", body, headers }, refused);
-    const isValue = sent && id && (await needsValue(id, raw, sent.receipt));
-    if (isValue)
-      sent = await send(
-        `/v1/series/${encodeURIComponent(id)}${query}`,
-        { method: "PUT", body: raw },
-        refused,
-      );
+    // A browser resolves the two names with dots in a path.
+    const sent = ["", ".", ".."].includes(id)
+      ? await send(`/v1/records?${query}`, { method: "POST", body, headers }, refused)
+      : await putText(id, raw, query, refused);
     if (!sent) return;
     const { answer, receipt } = sent;
     if (!answer.ok) {
       this.#show("bad", receipt.detail ?? receipt.title ?? `The node answered ${answer.status}.`);
       return;
     }
-    const words = (isValue ? `New value of ${id}. ` : "") + outcome(receipt);
+    const news = id && receipt.id !== id ? `New value of ${id}. ` : "";
+    const words = news + ("cancels" in sent ? "The scheduled message is cancelled. " : "") + outcome(receipt);
     this.#show(answer.status === 202 || receipt.reach?.lost ? "partial" : "good", words);
     this.lost = receipt.reach?.lost ?? [];
     this.onPosted(receipt);
@@ -150,18 +150,39 @@ export class PostForm {
 }
 
 function formValues() {
-  return { raw: $("post-raw").value, ...targetOf($("post-id").value), wait: $("post-wait").checked };
+  return { raw: $("post-raw").value, ...targetOf($("post-id").value.trim()), wait: $("post-wait").checked };
 }
 
-/**
- * Return whether a text must become a new value of its id, because the id is used and the text is not current.
- * `receipt` is the answer to its post. A file is not replaced by a text.
- */
-async function needsValue(id, raw, { code, result }) {
-  if (result !== "exists" && code !== "id-conflict" && code !== "retracted") return false;
-  if (id === "." || id === "..") return false; // A browser resolves these two in a path.
-  const current = may("read", id) ? await currentOf(id).catch(() => null) : null;
-  return !current || (!manifestIn(current) && (result !== "exists" || current.raw !== raw));
+/** The node makes an unused name the id of the record, and otherwise stores a new value of it. */
+const pathOfName = (name) => `/v1/series/${encodeURIComponent(name)}?version=1`;
+
+/** Like `send`, but first ask the user if the text would cancel a scheduled message. `cancels` says that it did. */
+async function putText(name, raw, query, onRefused) {
+  const putWith = (guard) =>
+    send(`${pathOfName(name)}&${guard}${query}`, { method: "PUT", body: raw }, onRefused);
+  // While the question is open, the message may be posted, or replaced by another.
+  for (let agreed = ""; ;) {
+    const sent = await putWith("keep_plan=1&");
+    if (sent?.receipt.code !== "is-waiting") return sent;
+    const entry = may("read", name) ? await listed(name, { brief: true }).catch(() => null) : null;
+    const which = entry?.plan
+      ? planWords(entry.plan, Date.now())
+      : "the message that is scheduled under this name";
+    if (which === agreed) return putWith("").then((last) => last && { ...last, cancels: true });
+    if (!(await agrees(`A new value of ${name} cancels ${which}.`)))
+      return void onRefused("Nothing was posted.");
+    agreed = which;
+  }
+}
+
+function agrees(question) {
+  const dialog = $("replace");
+  $("replace-which").textContent = visible(question);
+  dialog.returnValue = "";
+  dialog.showModal();
+  return new Promise((resolve) =>
+    dialog.addEventListener("close", () => resolve(Boolean(dialog.returnValue)), { once: true }),
+  );
 }
 
 function targetWords(id, prefix) {

@@ -3,7 +3,7 @@
 
 import { $ } from "./dom.js";
 import { manifestIn } from "./file.js";
-import { caveats, clock, count, plural, UNRETRACTED, visible } from "./format.js";
+import { areBack, caveats, clock, count, plural, quoted, UNRETRACTED, visible } from "./format.js";
 import { sentence } from "./job.js";
 import { currentOf, listed } from "./names.js";
 import { nameOf } from "./series.js";
@@ -12,8 +12,8 @@ import { offers, send } from "./session.js";
 const TIMEOUT = "5s";
 /** How long to show a good result. A bad one stays, because the user has to do something. */
 const RESULT_MS = 10_000;
-/** How much of a value to quote. */
-const QUOTED_CHARS = 60;
+
+export const mayRetract = (record) => offers("retract", record.id) || offers("retract", nameOf(record));
 
 /** The row is removed by the feed's `retracted` event, not here. */
 export async function retract(record) {
@@ -36,12 +36,27 @@ export async function retract(record) {
     if (!sent) return;
     const { answer, receipt } = sent;
     if (!answer.ok) return show("bad", receipt.detail ?? `The node answered ${answer.status}.`);
-    const isPartial = answer.status === 202 || receipt.reach?.lost || receipt.warning;
-    const words = [reachWords(receipt.reach), sentence(receipt.warning), await leftWords(record, entry)];
-    show(isPartial ? "partial" : "good", words.filter(Boolean).join(" "));
+    showReceipt(receipt, answer.status === 202, await leftWords(record, entry));
   } catch {
     show("bad", "The node did not answer, so it may or may not be retracted. Try again.");
   }
+}
+
+/** @type {?{lost: string[], correct: () => void}} The nodes that the result calls lost, and how to take that back. */
+let awaited = null;
+
+/** Correct a result that calls nodes lost, once they have caught up. */
+export function reviewRetraction(nodes) {
+  if (awaited && areBack(awaited.lost, nodes)) awaited.correct();
+}
+
+function showReceipt({ reach, warning }, fallsShort, left) {
+  const words = [reachWords(reach), sentence(warning), left];
+  show(fallsShort || reach?.lost || warning ? "partial" : "good", words.filter(Boolean).join(" "));
+  if (!reach?.lost) return;
+  const back = `${reach.lost.join(", ")} ${reach.lost.length === 1 ? "has" : "have"} caught up since.`;
+  const correct = () => showReceipt({ reach: { ...reach, lost: undefined }, warning }, fallsShort, back);
+  awaited = { lost: reach.lost, correct };
 }
 
 const UNKNOWN = "The node did not say what else this name has.";
@@ -102,9 +117,7 @@ function offerChoices(record, entry) {
 
 function described(record) {
   const time = clock(record.time_stamp, Date.now());
-  if (manifestIn(record)) return `the version of ${time}`;
-  const chars = [...record.raw.slice(0, 2 * QUOTED_CHARS + 1).trim()];
-  return `“${chars.slice(0, QUOTED_CHARS).join("")}${chars.length > QUOTED_CHARS ? "…" : ""}” of ${time}`;
+  return `${manifestIn(record) ? "the version" : quoted(record.raw)} of ${time}`;
 }
 
 /** A name that had nothing left to retract may get no `reach`. */
@@ -134,7 +147,11 @@ let timer;
 
 function show(kind, text) {
   clearTimeout(timer);
-  $("feed-result").dataset.kind = kind;
-  $("feed-result").textContent = visible(text);
-  if (kind === "good") timer = setTimeout(() => $("feed-result").replaceChildren(), RESULT_MS);
+  awaited = null;
+  for (const place of document.querySelectorAll(".retraction")) {
+    place.setAttribute("data-kind", kind);
+    place.textContent = visible(text);
+  }
+  if (text) document.querySelector("dialog[open] .retraction")?.scrollIntoView({ block: "nearest" });
+  if (kind === "good") timer = setTimeout(() => show("", ""), RESULT_MS);
 }

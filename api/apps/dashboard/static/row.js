@@ -10,8 +10,7 @@ import { bytes, clock, duration, measured, priorityName, visible } from "./forma
 import { linkToName } from "./history.js";
 import { put } from "./list.js";
 import { numberIn } from "./plot.js";
-import { retract } from "./retract.js";
-import { offers } from "./session.js";
+import { mayRetract, retract } from "./retract.js";
 import { nameOf } from "./series.js";
 import { Summary } from "./summary.js";
 import { showText } from "./text.js";
@@ -78,7 +77,7 @@ export class RowView {
     this.isRecovery = tags.includes("recovered");
     this.#label();
     part(".retract").ariaLabel = `Retract ${visible(name)}`;
-    part(".retract").hidden = !offers("retract", record.id) && !offers("retract", name);
+    part(".retract").hidden = !mayRetract(record);
     this.file = manifestIn(record);
     part(".copy").ariaLabel =
       `Copy ${this.file && !this.file.message ? "the address of " : ""}${visible(name)}`;

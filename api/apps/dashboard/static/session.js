@@ -9,6 +9,10 @@ export const PAGE = { "x-requested-with": "dayfly" };
 
 const RETRY_MS = 2000;
 const TIMEOUT_MS = 5000;
+/** How long a change may take. The node itself waits some seconds for the other nodes. */
+const CHANGE_MS = 20_000;
+/** A body adds the time that it needs on half of a link of 64 kbit/s. */
+const BYTES_PER_MS = 4;
 /** Asking renews the session. Browsers slow this down to once a minute in the background. */
 const WATCH_MS = 5000;
 
@@ -86,14 +90,17 @@ export async function checkSession() {
 /**
  * Send a request that changes records. If the node wants a login, ask the user and try again.
  *
- * Resolves to the answer and its JSON, or to null if the user cancels.
+ * Resolves to the answer and its JSON, or to null if the user cancels. Throws if the node is silent; a `signal`
+ * replaces that time limit.
  * @param {(why: string) => void} onRefused called with the node's reason each time that it wants a login
  */
 export async function send(path, { headers = {}, ...options }, onRefused) {
   sending += 1;
   try {
     for (;;) {
-      const answer = await fetch(path, { ...options, headers: { ...headers, ...PAGE } });
+      const limitMs = CHANGE_MS + Math.ceil(new Blob([options.body ?? ""]).size / BYTES_PER_MS);
+      const signal = options.signal ?? AbortSignal.timeout(limitMs);
+      const answer = await fetch(path, { ...options, signal, headers: { ...headers, ...PAGE } });
       const receipt =
         answer.headers.get("content-type")?.includes("json") && options.method !== "HEAD"
           ? await answer.json()
@@ -110,7 +117,8 @@ export async function send(path, { headers = {}, ...options }, onRefused) {
 
 /** Resolves to false if the user cancels. */
 export async function logIn(why = "", { required = false } = {}) {
-  const view = await askLogin({ why, required, namedTokens: session.named_tokens }, (fields) =>
+  const options = { why, required, namedTokens: session.named_tokens, httpsUrl: session.https_url };
+  const view = await askLogin(options, (fields) =>
     ask({
       method: "POST",
       body: JSON.stringify(fields),
