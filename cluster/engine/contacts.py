@@ -202,9 +202,10 @@ class ContactLog:
 
     def _may_hold_unpushed(self, node: bytes, peer: Peer) -> bool:
         """Return whether the peer may hold records that this node lacks, and that nobody pushes."""
-        checked_s = self._checked_s(node, peer)
-        is_unchecked = checked_s < peer.ignored_s or (checked_s == -inf and peer.hello.records > 0)
-        return is_unchecked or self._reconciliation.owes_records(node)
+        compared_s = self._reconciliation.compared_s.get(node, -inf)
+        is_ignored = compared_s < peer.ignored_s and not peer.agreement.reaches(peer.ignored_s)
+        is_unchecked = self._checked_s(node, peer) == -inf and peer.hello.records > 0
+        return is_ignored or is_unchecked or self._reconciliation.owes_records(node)
 
     def _checked_s(self, node: bytes, peer: Peer) -> float:
         """Return when the two last agreed or compared on this link; -inf if never."""

@@ -25,6 +25,7 @@ from cluster.links.transport import LinkError, send_now
 from cluster.membership.topology import Topology
 from cluster.protocol.codec import FrameError, encode
 from cluster.protocol.messages import NEXT_CHUNK, AskChunk, ChunkAnswer, Have, Message, OpenLine
+from cluster.system import acknowledged_bytes
 from eventbus.guard import Guard
 from eventbus.log import Logger
 from eventbus.wakeup import Wakeup
@@ -118,6 +119,7 @@ class DataConnections:
         self._rate = rate
         self._next_send_s = -math.inf
         self._partners: dict[bytes, _Partner] = {}
+        self._answering: set[FrameStream] = set()
         self._chunk_store: ChunkStore
         self._nursery: trio.Nursery
         self._topology = topology or Topology(node_id, ())
@@ -128,6 +130,11 @@ class DataConnections:
     def is_settled(self) -> bool:
         """Whether `swarm.routes` matches the graph of links."""
         return self._reroute_s == math.inf
+
+    def sent_bytes(self) -> int:
+        """Return a number that changes while chunks move to peers. On Linux, a part of a chunk changes it."""
+        streams = [each.stream for each in self._answering if isinstance(each.stream, trio.SocketStream)]
+        return self.totals["bytes_out"] + sum(acknowledged_bytes(stream.socket) for stream in streams)
 
     def reaches_full_replica(self) -> bool:
         """Return whether files can get from here to a node with `--files all`.
@@ -198,6 +205,7 @@ class DataConnections:
         except Exception as error:  # a bug must end only this connection, not the node
             self._guard.note_failure("files", error)
         finally:
+            self._answering.discard(link.connection)
             if partner.connections.get(role) is scope:
                 del partner.connections[role]
 
@@ -329,6 +337,7 @@ class DataConnections:
             self.swarm.failed(partner.link.peer, trio.current_time(), lied=lied)
 
     async def _answer(self, connection: FrameStream) -> None:
+        self._answering.add(connection)
         asks: deque[AskChunk] = deque()
         while True:
             while not asks:

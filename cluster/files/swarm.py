@@ -167,9 +167,9 @@ class Swarm:
         every = (1 << file.chunks + file.pages) - 1
         self.hold(file, FETCHING, file.bits & every & ~(1 << number), keeps=file.keeps)
 
-    def ask_everywhere(self, file: Availability) -> None:
-        """Make all nodes fetch the file, even those that fetch on demand."""
-        if not file.everywhere:
+    def ask_everywhere(self, file: Availability, *, again: bool = False) -> None:
+        """Make all nodes fetch the file, even those that fetch on demand. `again` reminds the peers."""
+        if again or not file.everywhere:
             file.everywhere = True
             self._changed(file, self._peers)
 

@@ -17,6 +17,7 @@ from dayfly.running.control import Control
 from dayfly.running.listeners import StartError, start_listeners
 from eventbus.log import Logger
 from node.apps.alerts.notify.driver import finish
+from node.apps.files.last_copies import LastCopies
 from node.apps.values.restored import RestoredValues
 from node.data.open_journal import close_journal, open_journal
 from node.node import Node, system_clock
@@ -40,7 +41,7 @@ JOURNAL_CLOSE_S = 0.5
 
 
 class RecordsAbandoned(Exception):
-    """The node has stopped, although no other node is known to hold some of its records. It is logged."""
+    """The node has stopped, although records or files may be lost by that. It is logged."""
 
 
 class Host(Protocol):
@@ -150,9 +151,6 @@ async def _run(node: Node, host: Host) -> float:
     started = trio.Event()
     if host.owns_process and node.data_dir is None and isinstance(node.store, MemoryStore):
         node.add(MemoryGuard(node.store, node.bus))
-    hand_over = None
-    if host.impatient is not None and node.data_dir is None:
-        hand_over = node.add(HandOver(node, host.impatient))
     has_given_up = False
     async with trio.open_nursery() as nursery:
         http_stopped = await start_listeners(nursery, node, started, host.stopping, control)
@@ -170,9 +168,9 @@ async def _run(node: Node, host: Host) -> float:
         with trio.move_on_at(deadline):
             await finish(node.forwarder)
             await http_stopped.wait()
-        if hand_over is not None:
+        if host.impatient is not None and node.data_dir is None:
             began_s = trio.current_time()
-            has_given_up = not await _hand_over(node, hand_over)
+            has_given_up = not await _hand_over(node, host.impatient)
             deadline += trio.current_time() - began_s
         nursery.cancel_scope.deadline = deadline
         node.close()
@@ -181,13 +179,17 @@ async def _run(node: Node, host: Host) -> float:
     return deadline
 
 
-async def _hand_over(node: Node, hand_over: HandOver) -> bool:
+async def _hand_over(node: Node, impatient: trio.Event) -> bool:
     """Wait like `HandOver.wait`. A linked node stays the sender of alerts, so it sends them meanwhile."""
 
     def resume_alerts() -> None:
         node.forwarder.is_stopping = False
 
-    is_done = await hand_over.wait(resume_alerts)
+    hand_over, connections = HandOver(node), node.cluster.data_connections
+    hand_over.duties.append(
+        LastCopies(connections.swarm, hand_over.takers, hand_over.records, connections.sent_bytes)
+    )
+    is_done = await hand_over.wait(impatient, resume_alerts)
     if not node.forwarder.is_stopping:
         await finish(node.forwarder)
     return is_done

@@ -4,7 +4,6 @@ import math
 
 from cluster.protocol.engine_io import Now
 from cluster.service import ClusterService
-from cluster.sync.reconciliation import STABLE_AGE_MS
 from eventbus import EventBus, RecordLost
 from eventbus.log import Logger
 from storage import JournalStore
@@ -46,17 +45,16 @@ class Repairs:
         if self._damaged_s is None or self._store.damaged_total > self._logged_total:
             self._damaged_s = now.s
         if self._store.loss.has_unknown(now.wall_ms):
-            # A ping does not compare the newest records.
-            self._note_peers_in_sync(within_s=now.s - self._damaged_s - STABLE_AGE_MS / 1000)
+            self._note_peers_in_sync(self._damaged_s)
         self._log_changes()
         self._store.rows.retry()
         if wanted := self._store.damaged(now.wall_ms) + self._store.rows.wanted():
             self._cluster.request(wanted)
 
-    def _note_peers_in_sync(self, within_s: float) -> None:
-        for peer in self._cluster.status().peers:
-            if peer.synced_s is not None and peer.synced_s < within_s:
-                self._store.loss.on_in_sync(peer.name, self._store.statistics().seq)
+    def _note_peers_in_sync(self, damaged_s: float) -> None:
+        for peer in self._cluster.peer_states.values():
+            if peer.agreement.reaches(damaged_s):
+                self._store.loss.on_in_sync(peer.hello.name, self._store.statistics().seq)
 
     def _log_changes(self) -> None:
         total, trouble = self._store.damaged_total, self._store.read_error

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
+from cluster.membership.agreement import Agreement
 from cluster.protocol.engine_io import LinkUp, MessageReceived, RecordsPosted
 from cluster.protocol.items import Items
 from cluster.protocol.messages import Pong
@@ -24,6 +25,7 @@ from tests.planted.bug import SEEDS, Bug, case, seeds
 from tests.sim import test_quiet as quiet
 from tests.sim.plan import Options
 from tests.sim.thin import test_agreement as agreement
+from tests.sim.thin import test_stops as stops
 from validator import key_bound
 
 
@@ -115,6 +117,14 @@ def agreement_dates_from_the_pong(patch):
         return effects
 
     patch.setattr(Engine, "handle", date_now)
+
+
+def agreement_covers_all_that_had_arrived(patch):
+    patch.setattr(Agreement, "covers", lambda self, seq, record: seq <= self.seq)
+
+
+def agreement_covers_its_whole_window(patch):
+    patch.setattr(Agreement, "covers", lambda self, seq, record: record.time_stamp < self.upper_ms)
 
 
 def no_repair(patch: pytest.MonkeyPatch) -> None:
@@ -215,10 +225,24 @@ BUGS = (
     ),
     Bug(
         "an agreement that dates from the pong",
-        "the warning of a damaged row ends with a comparison from before the damage",
+        "a peer seems to have had the same records later than it had",
         agreement_dates_from_the_pong,
         case(agreement.test_an_agreement_on_what_a_node_no_longer_holds_dates_from_the_ping),
         "wrong date",
+    ),
+    Bug(
+        "an agreement that covers all that had arrived",
+        "a stop succeeds, and loses the values that are stamped ahead",
+        agreement_covers_all_that_had_arrived,
+        case(stops.test_a_stop_delivers_a_record_that_the_last_agreement_has_left_out, 30),
+        "a false success",
+    ),
+    Bug(
+        "an agreement that covers its whole window",
+        "a stop succeeds, and loses an old record that has just arrived",
+        agreement_covers_its_whole_window,
+        case(stops.test_a_stop_delivers_a_record_that_the_last_agreement_has_left_out, -600),
+        "a false success",
     ),
     Bug(
         "the wide margin on every link",

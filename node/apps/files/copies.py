@@ -27,6 +27,7 @@ from cluster.files.availability import (
     Availability,
 )
 from cluster.files.swarm import Swarm
+from cluster.protocol.messages import CopyReport
 from eventbus import Wakeup
 from eventbus.log import Logger
 from node.apps.files.kept import Kept
@@ -68,6 +69,7 @@ class Copies:
         on_whole: called with content hashes whose copies may have become complete, or stopped being so.
         is_named: whether a record in the journal names this content hash.
         stands_in: whether to fetch files that nobody has asked for, because no node keeps all.
+        is_stopping: whether a peer has begun to stop, so that its copies no longer count.
 
     Attributes:
         kept: the blobs whose records are only in the journal.
@@ -83,6 +85,7 @@ class Copies:
         keep_all: bool,
         is_named: Callable[[bytes], bool] = lambda content: False,
         stands_in: Callable[[], bool] = lambda: False,
+        is_stopping: Callable[[bytes], bool] = lambda peer: False,
         node_id: bytes = b"",
     ) -> None:
         self.contents: dict[bytes, Content] = {}
@@ -95,6 +98,7 @@ class Copies:
         self._changed_together: list[bytes] | None = None  # for `on_whole`, inside `together`
         self._keep_all = keep_all
         self._stands_in = stands_in
+        self._is_stopping = is_stopping
         self._node_id = node_id
         # Evictable copies with their `used_s`, the newest first. One scan serves many evictions.
         self._spare: list[tuple[float, Content]] = []
@@ -296,8 +300,7 @@ class Copies:
             or self._swarm.must_carry(availability)
         ):
             return False
-        others = (*map(availability.report, availability.peers), *self._swarm.far(availability))
-        holders = [other for other in others if other.state == COMPLETE]
+        holders = self._holders(availability)
         if any(other.keeps for other in holders):
             return True
         if not self._stands_in():
@@ -306,6 +309,15 @@ class Copies:
             return bool(holders or availability.lost)
         own = sha256(availability.content + self._node_id).digest()
         return any(sha256(availability.content + other.node).digest() < own for other in holders)
+
+    def _holders(self, availability: Availability) -> list[CopyReport]:
+        others = (*map(availability.report, availability.peers), *self._swarm.far(availability))
+        return [other for other in others if other.state == COMPLETE and not self._is_stopping(other.node)]
+
+    def _is_left_behind(self, availability: Availability) -> bool:
+        """Return whether only stopping peers hold the file. This node may have fetched and evicted it."""
+        is_offered = availability.everywhere and any(map(self._is_stopping, availability.peers))
+        return is_offered and not self._holders(availability)
 
     async def retry(self) -> int | None:
         """Retry the files that did not fit. Return the size of the smallest that still does not, if any."""
@@ -350,7 +362,9 @@ class Copies:
         if known.availability.state == WAITING or (known.availability.everywhere and not known.demanded):
             known.demanded = True
             self.fetch(known)
-        elif known.availability.state == ON_DEMAND and self._swarm.must_carry(known.availability):
+        elif known.availability.state == ON_DEMAND and (
+            self._swarm.must_carry(known.availability) or self._is_left_behind(known.availability)
+        ):
             self.fetch(known)
         elif known.availability.state == ON_DEMAND and self._stands_in():
             self._fetch_spare(known)

@@ -6,9 +6,10 @@ import pytest
 
 from cluster.broadcast.full_stores import CHECK_S, STEP_RECORDS, FullStores
 from cluster.broadcast.pull import Pull
-from cluster.protocol.engine_io import PushRecords, Send
+from cluster.membership.agreement import Agreement
+from cluster.protocol.engine_io import Now, PushRecords, Send
 from cluster.protocol.messages import FACTS, Full, IHave, Offer, Prune, Want
-from cluster.sync.reconciliation import Reconciliation
+from cluster.sync.reconciliation import STABLE_AGE_MS, Reconciliation
 from tests.cluster.broadcast.views import FIRST, ME, SECOND, A, B, View, digest, named, pushed
 
 TTL_S = 600
@@ -119,7 +120,9 @@ def test_a_node_that_was_full_lacks_records_until_it_agrees_with_all_peers_that_
     room_s = node.now.s
     node.wait(10)
     for peer, after_s in agreed_after_s.items():
-        node.peers[peer].synced_s = room_s + after_s
+        pinged = Now(room_s + after_s, 1_000_000)
+        window_ms = (0, pinged.wall_ms - STABLE_AGE_MS)
+        node.peers[peer].agreement = Agreement.of(0, window_ms, pinged.s, 0, pinged)
     node.wait(10)
 
     assert node.full_stores.lacks_records is lacks_records

@@ -10,6 +10,7 @@ from cluster.protocol.engine_io import CloseLink, Probe
 from cluster.protocol.messages import LINKS_FEATURE, Links, Ping, Pong, Reconcile
 from tests.cluster.engine.meshes import make
 from tests.cluster.engine.scripted import TTL_MS, Node, laptop
+from validator import Record
 
 
 def test_a_late_pong_does_not_postpone_the_next_ping():
@@ -209,6 +210,25 @@ def test_a_difference_that_has_gone_by_itself_starts_no_comparison_in_the_next_r
     node.run(30)
     assert peer.state.in_sync
     assert peer.got(Reconcile) == []
+
+
+def test_a_late_pong_proves_only_what_its_ping_has_compared():
+    node = Node()
+    old = node.post()
+    node.run(10)
+    peer = node.link(101)
+    ping = open_ping(peer)
+    pinged_s = node.now_s
+    node.run(3)
+    peer.answer(ping)
+    agreement = peer.state.agreement
+
+    assert agreement.covers(1, old)
+    assert not agreement.covers(2, old), "it has arrived after the ping, with an old stamp"
+    assert not agreement.covers(1, Record.of("ahead", "x", "", agreement.upper_ms))
+    assert not agreement.covers(1, Record.of("ending", "x", "", agreement.lower_ms - 1))
+    assert agreement.reaches(pinged_s - 3)
+    assert not agreement.reaches(pinged_s - 1.9)
 
 
 def ping_crossed_by_a_retraction():

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from dayfly import Client, run_node
-from node.replication import hand_over
+from node.replication import duty
 from tests.relay import relay_to
 
 WAITS = "the stop waits for peers"
@@ -22,14 +22,14 @@ RECORDS = 400
 @pytest.fixture
 def link(monkeypatch, caplog):
     """Yield a peer, and the relay that leads to it. No hand-over gives up by itself."""
-    monkeypatch.setattr(hand_over, "STALL_S", 60.0)
-    monkeypatch.setattr(hand_over, "SLOW_STALL_S", 60.0)
+    monkeypatch.setattr(duty, "STALL_S", 60.0)
+    monkeypatch.setattr(duty, "SLOW_STALL_S", 60.0)
     caplog.set_level(logging.WARNING, "dayfly.node")
     with run_node() as peer, relay_to(int(peer.peer.rpartition(":")[2])) as relay:
         yield peer, relay
         relay.bytes_per_s = None
         # The other node's goodbye may be stuck in the relay, and the peer need not wait for it.
-        monkeypatch.setattr(hand_over, "_stall_s", lambda peer: 0.0)
+        monkeypatch.setattr(duty.Takers, "stall_s", lambda self: 0.0)
     assert "dayfly node" not in [thread.name for thread in threading.enumerate()]
 
 
@@ -100,7 +100,7 @@ def test_the_block_ends_when_the_peer_has_all_records(link, form):
 
 @pytest.mark.heavy
 def test_a_hand_over_that_gives_up_is_logged_and_raises_nothing(link, monkeypatch, caplog):
-    monkeypatch.setattr(hand_over, "_stall_s", lambda peer: 0.0)
+    monkeypatch.setattr(duty.Takers, "stall_s", lambda self: 0.0)
     in_with(link[1])
     assert "records that only this node held may be lost" in caplog.text
     assert "the node has failed" not in caplog.text
