@@ -186,9 +186,8 @@ async def _hand_over(node: Node, impatient: trio.Event) -> bool:
         node.forwarder.is_stopping = False
 
     hand_over, connections = HandOver(node), node.cluster.data_connections
-    hand_over.duties.append(
-        LastCopies(connections.swarm, hand_over.takers, hand_over.records, connections.sent_bytes)
-    )
+    copies = LastCopies(connections.swarm, hand_over.takers, hand_over.records, connections.sent_bytes)
+    hand_over.duties += [copies, *node.targets.last_tries()]
     is_done = await hand_over.wait(impatient, resume_alerts)
     if not node.forwarder.is_stopping:
         await finish(node.forwarder)

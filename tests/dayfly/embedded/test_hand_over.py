@@ -98,6 +98,21 @@ def test_the_block_ends_when_the_peer_has_all_records(link, form):
         assert len(list(client.list())) == RECORDS
 
 
+def test_the_block_ends_when_the_peer_has_a_file(link, tmp_path):
+    peer, relay = link
+    (path := tmp_path / "scan.bin").write_bytes(data := secrets.token_bytes(3_000_000))
+    with (
+        when_the_stop_waits(lambda: setattr(relay, "bytes_per_s", None)),
+        behind(relay) as node,
+        Client(node.url) as client,
+    ):
+        relay.bytes_per_s = 20_000
+        client.send(path)
+    with Client(peer.url) as client:
+        client.fetch("scan.bin", tmp_path / "copy")
+    assert (tmp_path / "copy").read_bytes() == data
+
+
 @pytest.mark.heavy
 def test_a_hand_over_that_gives_up_is_logged_and_raises_nothing(link, monkeypatch, caplog):
     monkeypatch.setattr(duty.Takers, "stall_s", lambda self: 0.0)

@@ -109,7 +109,8 @@ def test_a_stop_waits_for_a_record_that_ends_too_soon_for_a_slow_link_to_compare
     link = shop.engine.membership.peers[vps.node_id]
     assert sites.world.run_until(lambda: link.agreement.seq == shop.last_seq(), 10)
     vps.crash(power=False)
-    assert not vps.has(lost.digest) and lost.ends_at(shop.ttl_ms) > shop.now().wall_ms + ENDING_MS
+    assert not vps.has(lost.digest)
+    assert lost.ends_at(shop.ttl_ms) > shop.now().wall_ms + ENDING_MS
     assert Stop(sites, shop).state is State.MOVING
 
 

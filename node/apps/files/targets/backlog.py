@@ -27,6 +27,7 @@ class Backlog:
 
     Attributes:
         files: by the key of the record.
+        names: those of `files`; a live view.
         failing: for each name whose first file has failed, since when. That is infinite for a file from
             before a restart, until it is tried.
     """
@@ -35,6 +36,7 @@ class Backlog:
         self.files: dict[bytes, File] = {}
         self.failing: dict[str, float] = {}
         self._lines: dict[str, _Line] = {}
+        self.names = self._lines.keys()
         self._heap: list[tuple[float, int, str]] = []
         self._turns = count(1)
 
@@ -52,6 +54,11 @@ class Backlog:
     def restore(self, file: File, now_s: float) -> None:
         self.add(file, now_s)
         self.failing.setdefault(name_of(file.record), math.inf)
+
+    def end_pauses(self, now_s: float) -> None:
+        """Make the names that have failed due now, behind those that were never tried."""
+        for name in self.failing.keys() & self.names:
+            self._schedule(name, now_s)
 
     def has_older(self, file: File) -> bool:
         """Return whether an earlier version of this file is owed."""
