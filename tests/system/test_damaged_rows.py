@@ -1,6 +1,7 @@
 """Bytes of the journal change under a running node that keeps only a few records in memory."""
 
 import shutil
+import time
 from contextlib import contextmanager, suppress
 from http.client import HTTPException
 
@@ -65,7 +66,6 @@ def test_a_changed_text_is_never_served_and_a_peer_repairs_it(tmp_path):
 @pytest.mark.heavy
 def test_a_destroyed_page_gives_errors_until_a_peer_has_sent_its_records(tmp_path):
     with node_and_later_peer(tmp_path) as (node, start_peer):
-        node.constants["node.data.repairs.STABLE_AGE_MS"] = 0
         journal = (tmp_path / "node" / "journal.sqlite").read_bytes()
         at = journal.index(b"350 xxx") // PAGE_BYTES * PAGE_BYTES
         overwrite(tmp_path / "node", journal[at : at + 200], bytes(PAGE_BYTES))
@@ -111,18 +111,20 @@ def test_a_repair_that_lost_records_is_told_until_it_is_dismissed(tmp_path):
 
 @pytest.mark.heavy
 def test_only_a_peer_that_had_records_makes_up_for_a_repair(tmp_path):
-    def is_in_sync():
-        return any(peer["in_sync"] for peer in node.peers)
+    def has_agreed_since(time_s):
+        now_s = time.monotonic()
+        return any(peer["in_sync"] and now_s - peer["synced_s"] > time_s for peer in node.peers)
 
     with node_and_later_peer(tmp_path) as (node, start_peer):
-        node.constants |= {"node.data.repairs.STABLE_AGE_MS": 0, "node.data.repairs.REQUEST_EVERY_S": 0}
+        node.constants |= {"node.data.repairs.REQUEST_EVERY_S": 0}
         restart_without_a_page(node, tmp_path / "node")
         new = start_peer("new")
         wait_until(lambda: new.answers and texts(new) == texts(node), "the new peer has copied")
         node.post("Its commit covers the note.")
         node.kill()
         node.start().wait_ready()
-        wait_until(is_in_sync, "both have compared their records")
+        settled_s = time.monotonic() + 2.5  # A ping leaves out the last 2 s.
+        wait_until(lambda: has_agreed_since(settled_s), "both have compared their records")
         wait_until(lambda: node.peers[0]["synced_s"] > 0.5, "a sweep has seen that")
         assert "dayfly-incomplete" in node.ask("GET", VICTIM).headers
         start_peer()
