@@ -29,7 +29,7 @@ def minimal(prefixes: Iterable[str]) -> Prefixes:
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """Rights by prefix of the id. They are separate: posting does not include reading.
+    """Rights by prefix of the id or name. They are separate: posting does not include reading.
 
     Attributes:
         encode: whether its uploads may be given to ffmpeg.

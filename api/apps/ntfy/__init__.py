@@ -1,6 +1,6 @@
 """The protocol adapter for ntfy's clients (docs.ntfy.sh), such as its phone app.
 
-The topic of a record is its id up to the last slash. A series is what ntfy calls a sequence id: the name
+`validator.series.topic_of` gives the topic of a record. A series is what ntfy calls a sequence id: the name
 under which messages update or remove one notification. Accounts, e-mail, phone calls and attachments are not
 supported.
 
