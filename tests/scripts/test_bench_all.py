@@ -39,6 +39,7 @@ TINY_FORMS = (
     "listing --records=100",
     "memory --records=1000",
     "mixed --records=100 --subscribers=1 --seconds=1 --together",
+    "names --values=1000 --floors=10",
     "notices --nodes=3 --failing=1",
     "notify --alerts=1 --watch=1s --records=1000",
     "ntfy --requests=20 --subscribers=100 --records=1000 --rounds=1",

@@ -1,4 +1,4 @@
-"""The subcommands that measure the start and the memory of a node."""
+"""The subcommands that measure the start, the memory and the reads of a node."""
 
 from functools import partial
 from pathlib import Path
@@ -9,6 +9,7 @@ import click
 from scripts.benches.empty_node import empty_node_cases
 from scripts.benches.idle import measure_start
 from scripts.benches.memory import measure_memory
+from scripts.benches.names import measure_names
 from scripts.benches.options import reported, several
 from scripts.benches.report import Case, run_cases
 
@@ -57,3 +58,12 @@ def empty_node(against: Path | None, **report: Any) -> None:
     """Measure the memory of a node without records: with no settings, and after `dayfly init`."""
     with empty_node_cases(against) as cases:
         run_cases("empty-node", cases, compared=("rss_mb", "rss_init_mb"), **report)
+
+
+@bench.command()
+@click.option("--values", default=100_000, show_default=True, help="Values of the name on the large node.")
+@click.option("--floors", default=40_000, show_default=True, help="Floors of other names on the large node.")
+@reported
+def names(values: int, floors: int, **report: Any) -> None:
+    """Measure the CPU time of reading one name on a large store, as a ratio to that on a small one."""
+    run_cases("names", [Case("dayfly", partial(measure_names, values, floors))], **report)

@@ -1,98 +1,120 @@
-"""A repeated `prefix` selects the union, on every route that takes a `prefix`."""
+"""A prefix selects by id or name, and a right to read goes by name, on every route that reads."""
 
-import json
+import random
+from contextlib import asynccontextmanager, closing
+from hashlib import md5
+from urllib.parse import quote
 
 import pytest
 
 from api.access.grant import ALL
-from api.feeds import hub
-from tests.api.access.endpoints import private_node
+from cluster.protocol.messages import WireRecord
+from dayfly.client.signing import KeyFileSigner
+from node.settings.signing_keys import new_keys
 from tests.api.access.sites import bearer, ready, site  # noqa: F401 - a fixture
-from tests.api.live import handshake, live, post
-from tests.api.rawhttp import eventually
+from tests.api.routes.test_names import ids, paged, query
+from tests.contracts.stores import LIMITS, STORES, TTL_MS
+from validator.label import join_label
+from validator.series import value_id
 
-LISTS = ("/v1/records", "/v1/files", "/v1/series", "/v1/checks")
-
-
-async def refusals(it, token, query):
-    """Return the status and the detail with which each route answers."""
-    answers = [await it.ask(token, f"GET {path}?{query}") for path in (*LISTS, "/v1/stream")]
-    client = await it.server.client()
-    await client.say(handshake(f"/websocket?{query}", bearer(token)))
-    answers.append(await client.answer())
-    return {(answer.status, json.loads(answer.body)["detail"]) for answer in answers}
+NAMES = ["home/temp", "home/temp2", "home/code", "home/room/temp", "home/room/light", "home/0/x"]
+CASES = [(kind, is_signed) for kind in ("evicting", "memory") for is_signed in (False, True)]
 
 
-@pytest.mark.parametrize(
-    "query", ["prefix=c/&prefix=a/", "prefix=&prefix=a/&prefix=c/", "prefix=a/1&Prefix=c&prefix=a/&prefix=c"]
-)
-async def test_feeds_and_lists_send_both_prefixes_once_and_no_third(query):
-    async with site() as it:
-        token = it.token("reader", read=ALL)
-        stream = await it.stream(f"?{query}", bearer(token))
-        socket = await it.websocket(f"/websocket?{query}", bearer(token))
-        for id in ("a/1", "b/1", "c/1", "b/2", "a/2"):
-            post(it.node, id, id)
-        wanted = ["a/1", "c/1", "a/2"]
-        assert [event["id"] for event in await stream.events(3)] == wanted
-        assert [await socket.text() for _ in wanted] == wanted
-        assert await it.ids(token, f"?{query}") == wanted
-        assert await it.ids(token, f"?{query}&before=now&limit=2") == ["a/2", "c/1"]
+@asynccontextmanager
+async def home(kind, is_signed, tmp_path):
+    """Yield a site, and a function that stores a text from a peer. An empty text is a tombstone."""
+    private, public = new_keys("home")
+    (tmp_path / "key").touch(0o600)
+    (tmp_path / "key").write_text(private.line)
+    (tmp_path / "public").write_text(public.line)
+    settings = {"validator": "ed25519", "validator_key_file": str(tmp_path / "public")} if is_signed else {}
+    signer = KeyFileSigner(tmp_path / "key")
+    with closing(STORES[kind](TTL_MS, LIMITS)) as store:
+        async with site(store=store, **settings) as it:
+
+            def put(id, text, attributes=None):
+                signature = (
+                    signer.sign(id, text, attributes or {}) if is_signed else md5(text.encode()).hexdigest()
+                )
+                record = WireRecord(id, text, signature, it.node.wall_ms(), join_label(attributes or {}))
+                assert it.node.admit([record], "peer").stored
+
+            yield it, put
 
 
-async def test_a_long_poll_wakes_for_its_second_prefix():
-    async with live() as it:
-        poll = await it.get("/v1/records?prefix=a/&prefix=c/&since=now&wait=60s")
-        await eventually(lambda: it.feeds.statistics.open["poll"], 30)
-        post(it.node, "x", "b/1")
-        post(it.node, "x", "c/1")
-        assert [record["id"] for record in json.loads((await poll.answer()).body)["records"]] == ["c/1"]
+def fill(put, rng, count):
+    """Store values and plain texts, and return their names by id. Each text is its id between brackets."""
+    names = {}
+    for number in range(count):
+        name = rng.choice(NAMES)
+        id, series = rng.choice(
+            [
+                value_id(name, f"{number:012}"),
+                (f"home/temp-{number}", name.removeprefix("home/")),  # Its id looks like another name.
+                (f"{name}-{number}", ""),
+            ]
+        )
+        put(id, f"[{id}]", {"series": series} if series else {})
+        names[id] = name if series else id
+    return names
 
 
-@pytest.mark.heavy_after_first
-@pytest.mark.parametrize(
-    ("put", "path", "key"),
-    [
-        ("/v1/files/{}", "files", "id"),
-        ("/v1/series/{}", "series", "name"),
-        ("/v1/checks/{}?in=1h", "checks", "name"),
-    ],
-)
-async def test_files_values_and_checks_are_listed_under_both_prefixes(put, path, key):
-    async with private_node() as it:
-        token = await it.token(read=ALL, post=ALL)
-        for name in ("a/x", "b/x", "c/x"):
-            await it.json(f"PUT {put.format(name)}", token, b"1")
-        page = await it.json(f"GET /v1/{path}?prefix=c/&prefix=a/&limit=2", token)
-        assert ([row[key] for row in page[path]], page["more"]) == (["a/x", "c/x"], False)
+@pytest.mark.parametrize(("kind", "is_signed"), CASES)
+async def test_each_prefix_and_right_selects_what_a_plain_filter_does(kind, is_signed, tmp_path):
+    async with home(kind, is_signed, tmp_path) as (it, put):
+        names = fill(put, random.Random(CASES.index((kind, is_signed))), 120)
+        everybody = it.token("everybody", read=ALL)
+        for number, prefix in enumerate(sorted({name[: n + 1] for name in NAMES for n in range(len(name))})):
+            selected = [id for id, name in names.items() if id.startswith(prefix) or name.startswith(prefix)]
+            readable = [id for id, name in names.items() if name.startswith(prefix)]
+            limited = it.token(f"reader{number}x", read=(prefix,))
+            for token, asked, wanted in ((everybody, prefix, selected), (limited, "", readable)):
+                assert ids(await paged(it, token, "since", "all", prefix=asked)) == wanted
+                assert ids(await paged(it, token, "before", "now", prefix=asked)) == wanted[::-1]
+                stream = await it.stream(query(since="all", prefix=asked), bearer(token))
+                assert ids(await stream.events(len(wanted))) == wanted
+                await stream.client.stream.aclose()
 
 
-async def test_one_forbidden_prefix_refuses_the_request():
-    async with site() as it:
-        token = it.token("reader", read=("a/", "c/"))
-        detail = "the token 'reader' may not read 'b/'; it may read only under a/, c/"
-        assert await refusals(it, token, "prefix=&prefix=a/&prefix=b/") == {(403, detail)}
+@pytest.mark.parametrize(("kind", "is_signed"), CASES)
+async def test_an_undo_reaches_a_narrow_reader_and_that_of_a_neighbour_does_not(kind, is_signed, tmp_path):
+    async with home(kind, is_signed, tmp_path) as (it, put):
+        readers = [(it.token("all", read=ALL), "home/te"), (it.token("narrow", read=("home/temp",)), "")]
+        put("home/1", "1234", {"series": "code"})
+        put("home/2", "21", {"series": "temp"})
+        streams = [await it.stream(query(since="all", prefix=p), bearer(token)) for token, p in readers]
+        cursors = [(await stream.events(1))[0]["cursor"] for stream in streams]
+        put("home/1", "")
+        put("home/2", "")
+        for (token, prefix), live, cursor in zip(readers, streams, cursors, strict=True):
+            resumed = await it.stream(query(since=cursor, prefix=prefix), bearer(token))
+            for stream in (live, resumed):
+                (event,) = await stream.events(1)
+                assert (event["event"], event["id"]) == ("retracted", "home/2")
+        narrow, _ = readers[1]
+        assert [await it.status(narrow, f"GET /v1/records/home/{n}") for n in "123"] == [403, 410, 403]
 
 
-async def test_a_request_takes_32_prefixes_besides_the_empty_one():
-    async with site() as it:
-        token = it.token("reader", read=ALL)
-        post(it.node, "x", "31/1")
-        query = "prefix=" + "".join(f"&prefix={n}/" for n in range(32))
-        assert await it.ids(token, f"?{query}") == ["31/1"]
-        detail = "33 prefixes are too many; send at most 32, or a shorter prefix that covers several"
-        assert await refusals(it, token, f"{query}&prefix=32/") == {(400, detail)}
-
-
-async def test_each_prefix_counts_towards_those_of_all_feeds(monkeypatch):
-    monkeypatch.setattr(hub, "PREFIXES_MAX", 4)  # three for one address
-    async with site() as it:
-        token = it.token("reader", read=ALL)
-        query = "prefix=a/&prefix=b/"
-        await it.stream(f"?{query}", bearer(token))
-        for target in (f"/v1/stream?{query}", f"/v1/records?{query}&wait=60s"):
-            assert await it.status(token, f"GET {target}") == 503
-        client = await it.server.client()
-        await client.say(handshake(f"/websocket?{query}", bearer(token)))
-        assert (await client.answer()).status == 503
-        await it.stream("?prefix=a/", bearer(token))
+@pytest.mark.parametrize("right", ["home/temp", "home/room/t", "home/0", "home/c"])
+async def test_no_route_gives_a_token_the_text_of_another_name(right, tmp_path):
+    async with home("evicting", False, tmp_path) as (it, put):
+        names = fill(put, random.Random(1), 30)
+        token = it.token("limited", read=(right,))
+        lists = ["/v1/records", "/v1/series", "/v1/topics", "/v1/files", "/listAllRecentData", "/v1/status"]
+        lists += [f"/v1/records?{each}" for each in ("newest=1", "search=home", "search=home&loose=1")]
+        lists += ["/v1/records?prefix=home/", "/v1/records?before=now", "/home/json?poll=1"]
+        by_key = ["/v1/records/{}", "/v1/series/{}", "/v1/series/{}?history=1", "/v1/files/{}", "/{}"]
+        by_key += [
+            "/file/{}.txt",
+            "/v1/records?name={}",
+            "/v1/records?newest=1&name={}",
+            "/v1/records?prefix={}",
+        ]
+        targets = lists + [each.format(quote(key)) for key in (*names, *NAMES) for each in by_key]
+        seen = b"".join([(await it.ask(token, f"GET {target}")).body for target in targets]).decode()
+        readable = [id for id, name in names.items() if name.startswith(right)]
+        assert readable
+        assert [id for id in names if f"[{id}]" in seen] == readable
+        for id in readable:
+            assert (await it.get_json(token, f"/v1/records/{quote(id)}"))["raw"] == f"[{id}]"
