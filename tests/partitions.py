@@ -48,6 +48,11 @@ class Partitions:
         for cable in self._cables.values():
             cable.is_cut = False
 
+    def limit(self, bytes_per_s):
+        """Set the speed of all cables; None for no limit."""
+        for cable in self._cables.values():
+            cable.bytes_per_s = bytes_per_s
+
 
 def _dial_through(ports):
     """Runs in a node. `--join` would not do, because nodes tell each other their real addresses."""

@@ -1,4 +1,4 @@
-"""How a command ends if some nodes have not confirmed its change."""
+"""How a command ends if some nodes have not confirmed its change, or if its node lacks records."""
 
 import sys
 from collections.abc import Callable, Collection
@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection
 import click
 
 from dayfly.cli.peer_words import FORGET_HINT
+from dayfly.client import Client
 from node.process.terminal import EXIT_PARTIAL
 
 allow_away_option = click.option(
@@ -13,6 +14,12 @@ allow_away_option = click.option(
     is_flag=True,
     help="Exit with 0 if only machines that are away and not watched have not confirmed.",
 )
+
+
+def end_incomplete(client: Client) -> None:
+    """Exit with 4 if a node has marked an answer as incomplete. The client has told the cause."""
+    if client.transport.was_incomplete:
+        sys.exit(EXIT_PARTIAL)
 
 
 def end_unconfirmed(

@@ -105,7 +105,7 @@ class Exchange(msgspec.Struct, kw_only=True):
         closed: set before that shutdown, so that the node is not blamed for it.
         was_sent: whether the node may have received the request.
         trouble: what the node has said about itself, also with a refusal.
-        incomplete: why the answer may be outdated: `full`, `full-peer`, `damaged` or "".
+        incomplete: why the answer may be outdated: `full`, `full-peer`, `damaged`, `behind` or "".
     """
 
     pool: ConnectionPool

@@ -66,7 +66,7 @@ def test_a_small_node_is_named_by_the_others_and_warns_its_readers():
             assert "no room" in pi.ask("GET", path).headers["warning"], path
             assert "warning" not in nas.ask("GET", path).headers
         stale = dayfly("get", "home/door", "--node", pi.url)
-        assert (stale.code, "closed" in stale.out, stale.err.count("may be outdated")) == (0, True, 1)
+        assert (stale.code, "closed" in stale.out, stale.err.count("may be outdated")) == (4, True, 1)
         words = ["get", "home/door", "--node", f"{pi.url},{nas.url}"]
         patient = {"dayfly.client.http.health.PROBE_S": 30.0}  # On a busy machine, the nas may answer late.
         fresh = Result(run_forked(words, input=b"", cwd=ROOT, env=ENVIRONMENT, timeout=60, constants=patient))

@@ -25,6 +25,7 @@ from api.apps.files.receive import (
 )
 from api.apps.files.routes import FORM_BODY, VERSION
 from api.apps.legacy.broadcast import Broadcast
+from api.apps.series.visible import require_current
 from api.errors import Problem
 from api.http.body import client_address
 from api.http.reply import json_response
@@ -110,6 +111,7 @@ def make_blueprint(receiver: Receiver, downloads: Downloads) -> Blueprint:
     @misses_need_ready(receiver.node)
     async def video(id: str) -> Response:
         """Download a file or a part of it. For clients of the video site that Dayfly replaces."""
+        await require_current(receiver.node, id)
         return await downloads.answer(newest_file(receiver.node, id))
 
     @routes.get("/testpage")

@@ -20,6 +20,7 @@ from api.apps.files.download import (
 )
 from api.apps.files.receive import is_set
 from api.apps.media.player import other_nodes
+from api.apps.series.visible import require_current
 from api.errors import Problem
 from api.feeds.hub import Feeds
 from api.http.body import client_address, watching
@@ -92,6 +93,8 @@ def make_blueprint(node: Node, feeds: Feeds, downloads: Downloads) -> Blueprint:
 
         The id is that of the uploaded file. A name with versions means the newest."""
         wait_s = parse_wait_s("wait", request.args.get("wait") or "0s")
+        if not is_set("exact"):
+            await require_current(node, id)
         view = node.videos.describe(_job(node, id))
         if wait_s and not view.is_settled:
             await _wait_for_change(node, feeds, view, wait_s)
@@ -107,6 +110,8 @@ def make_blueprint(node: Node, feeds: Feeds, downloads: Downloads) -> Blueprint:
         if request.scope["raw_path"].lower().endswith(f"%2f{name}".encode()):
             return await show_video(f"{id}/{name}")  # this slash belongs to the id
         asked = request.args.get("result")
+        if asked is None and not is_set("exact"):
+            await require_current(node, id)
         video = _first_version(node, id, asked) or _ready(node, id)
         if asked not in (None, video.tag):
             raise Problem("not-found", "this node has another result for the video; load the manifest again")

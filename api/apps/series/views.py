@@ -98,7 +98,8 @@ class RetractedSeriesView(SeriesReceipt, frozen=True, omit_defaults=True):
     """`retracted` is the number of values that were retracted, and `cancelled` says whether a plan or a
     check was. If the client waited for other nodes, `reach` says how many have taken over all of it.
     `unconfirmed` names the nodes that have not confirmed the end of a check. They learn of it when they
-    link. `warning` says if values that this node did not hold may return."""
+    link. `away` has those of them that are neither reached nor watched. `warning` says if values that
+    this node did not hold may return."""
 
 
 def check_view(status: KnownCheck) -> CheckView:

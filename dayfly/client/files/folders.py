@@ -71,11 +71,6 @@ def retract_indexes(client: Client, prefix: str, query: Mapping[str, object]) ->
     # A node removes only the indexes that it holds, so the node that is best for reads goes first.
     best = preferring(client, client.transport.health.order(client.addresses)[0], stays=False)
     with best.ask("DELETE", f"{_path(prefix)}?{given}") as response:
-        if response.trouble == "behind":
-            client.transport.warn(
-                f"{response.address.node} is behind, so what it has not got of {prefix} stays;"
-                " repeat this when `dayfly peers` shows it in sync"
-            )
         return response.decode(RetractedIndexes)
 
 

@@ -53,11 +53,24 @@ async def test_no_route_shows_a_value_between_its_floor_and_its_erasure():
 
 
 @pytest.mark.parametrize(("route", "records_max"), [("series", 2), ("files", 1)])  # 2 with a cancellation
-async def test_a_retraction_succeeds_and_says_so_if_only_the_floor_lacks_room(route, records_max):
+async def test_a_retraction_erases_the_text_and_fails_if_only_the_floor_lacks_room(route, records_max):
     async with live(store=MemoryStore(TTL_MS, StoreLimits(records_max=records_max))) as it:
         await say(it, "PUT", "/v1/records/w/k", "text")
-        assert "no room for the floor" in (await say(it, "DELETE", f"/v1/{route}/w/k"))["warning"]
+        answer = await ask(it, "DELETE", f"/v1/{route}/w/k")
+        assert (answer.status, b"may return" in answer.body) == (507, True)
         assert it.node.newest("w/k") is None
+
+
+@pytest.mark.parametrize("route", ["records", "series", "files"])
+async def test_a_final_slash_is_refused_unless_the_node_knows_that_id_or_name(route):
+    async with live() as it:
+        for id in ("news/a7", "real/"):
+            await say(it, "PUT", f"/v1/records/{id}", "text")
+        for _ in range(2):
+            answer = await ask(it, "DELETE", f"/v1/{route}/news/")
+            assert (answer.status, json.loads(answer.body).get("code")) == (409, "is-a-prefix")
+            assert (await ask(it, "DELETE", f"/v1/{route}/real/")).status == 200
+        assert (it.node.tombstone("news/"), it.node.get("real/")) == (None, None)
 
 
 @pytest.mark.parametrize("route", ["series", "files"])

@@ -1,11 +1,12 @@
-"""`dayfly retract` for a folder, and with `--exact`."""
+"""`dayfly retract` for a folder, for what only looks like one, and with `--exact`."""
 
 from io import BytesIO
 
 import pytest
 
+from dayfly import Client, NodeRefused
 from tests.dayfly.commands import dayfly
-from tests.processes import cluster
+from tests.processes import cluster, wait_until
 
 
 @pytest.fixture
@@ -60,14 +61,111 @@ def test_the_checks_below_a_prefix_end_on_request_and_a_message_for_later_stays(
 
 
 @pytest.mark.heavy_after_first
-@pytest.mark.parametrize("id", ["bare", "slash/"])
-def test_a_record_with_the_id_of_a_folder_goes_alone(client, retract, id):
-    send(client, file := id.rstrip("/") + "/a")
-    client.post("x", id=id)
-    done = retract(id)
-    assert (done.code, ids(client, id), "remains" in done.err) == (0, [file], id == "slash/")
-    if id == "bare":
-        assert retract(id).code == 0  # a script may repeat it
+@pytest.mark.parametrize(
+    ("typed", "fix"),
+    [
+        ("news", "write news/"),
+        ("news/*", "write news/"),
+        ("news/#", "write news/"),
+        ("news/a*", "retract each name"),
+        ("*", "retract each name"),
+        ("nothing/*", "write nothing/"),
+        ("later", "write later/"),
+    ],
+)
+def test_what_plainly_means_more_than_one_id_fails_and_changes_nothing(client, retract, typed, fix):
+    client.set("news/a7", "closed")
+    client.schedule("soon", delay="1h", name="later/tea")
+    withdrawals = client.show("/v1/node")["withdrawals"]
+    for _ in range(2):
+        done = retract(typed)
+        assert (done.code, done.out, fix in done.err) == (1, "", True), done.err
+    assert client.newest("news/a7").raw == "closed"
+    assert client.show("/v1/node")["withdrawals"] == withdrawals
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("kind", ["post", "set", "expect"])
+@pytest.mark.parametrize("end", ["", "/*"])
+def test_an_id_or_name_that_looks_like_more_goes_alone_and_again(client, retract, kind, end):
+    folder = f"alone-{kind}{len(end)}"
+    send(client, file := f"{folder}/a")
+    name = folder + end
+    {
+        "post": lambda: client.post("x", id=name),
+        "set": lambda: client.set(name, "x"),
+        "expect": lambda: client.expect(name, "1h"),
+    }[kind]()
+    assert [retract(name).code for _ in range(3)] == [0, 0, 0]
+    assert (ids(client, folder), [*client.series(prefix=folder, waiting=True)]) == ([file], [])
+
+
+@pytest.mark.heavy
+def test_a_final_slash_means_the_prefix_even_if_it_is_an_id_or_a_name(client, retract):
+    for id in ("project/", "project/plan", "only/", "only/plan"):
+        client.post("x", id=id)
+    client.set("named/", "x")
+    client.schedule("soon", delay="1h", name="named/")
+    client.post("x", id="named/plan")
+    for _ in range(2):
+        assert [retract(each).code for each in ("project/", "named/")] == [0, 0]
+        assert retract("--exact", "only/").code == 0
+        assert [ids(client, each) for each in ("project/", "named/", "only/")] == [[], [], ["only/plan"]]
+        assert [*client.series(prefix="named/", waiting=True)] == []
+
+
+@pytest.mark.heavy
+def test_the_wait_for_an_emptied_prefix_still_counts_nodes(client, retract):
+    client.post("x", id="waited/a")
+    assert [retract("waited/", "--wait", "2", "--timeout", "0.1s").code for _ in range(2)] == [4, 4]
+
+
+def test_python_and_exact_cannot_retract_a_prefix(client, retract):
+    client.set("py/a7", "closed")
+    for call in (client.retract, client.retract_series) * 2:
+        with pytest.raises(NodeRefused, match=r"is-a-prefix.*dayfly retract PREFIX/"):
+            call("py/")
+    assert retract("--exact", "py/").code == 1
+    assert retract("--exact", "py").code == 0
+
+
+@pytest.mark.heavy
+def test_a_pattern_fails_a_list_unless_an_id_has_it(client, run):
+    client.post("x", id="keys/a")
+    for more in ((), ("--files",), ("--waiting",), ("--prefix", "keys/")):
+        done = run("list", "--prefix", "keys/*", *more)
+        assert (done.code, done.out, "--prefix keys/\n" in done.err) == (1, "", True)
+    client.post("x", id="keys/*b")
+    done = run("list", "--prefix", "keys/*")
+    assert (done.code, [line["id"] for line in done.lines]) == (0, ["keys/*b"])
+
+
+@pytest.mark.heavy
+def test_the_end_of_a_check_needs_each_watched_machine_to_confirm(tmp_path):
+    dayfly("keygen", "-o", key := str(tmp_path / "key"))
+    with cluster("--key-file", key) as nodes:
+        nodes.constants["cluster.tables.service.CONFIRM_S"] = 20.0
+        home, nas, laptop = (
+            nodes.add("--name", name, "--data-dir", str(tmp_path / name), "--down-after", down_after)
+            for name, down_after in (("home", "5m"), ("nas", "5m"), ("laptop", "off"))
+        )
+        nodes.wait_linked()
+        wait_until(lambda: sum(bool(peer["member"]) for peer in home.peers) == 2, "all are members")
+        token = dayfly(
+            "token", "add", "all", "--node", home.url, "--read", "*", "--post", "*", "--retract", "*"
+        )
+        client = Client(home.url, token=token.out.strip())
+        for gone, code in ((laptop, 0), (nas, 4)):
+            for name in ("backups/db", "old/a", "python/a"):
+                client.expect(name, "1h")
+            client.post("x", id=f"old/{code}")
+            gone.kill()
+            given = {"DAYFLY_NODE": home.url, "DAYFLY_TOKEN": token.out.strip()}
+            for arguments in (("backups/db",), ("old/", "--checks")):
+                done = dayfly("retract", *arguments, **given)
+                assert (done.code, "not confirmed by laptop" in done.err) == (code, True), done.err
+            assert (ids(client, "old/"), client.retract_series("python/a").away) == ([], ["laptop"])
+        assert dayfly("retract", client.post("x").id, **given).code == 0
 
 
 @pytest.mark.heavy

@@ -124,7 +124,7 @@ def test_a_limited_token_stores_floors_only_under_its_prefixes(tmp_path):
 
 @pytest.mark.heavy
 @signed_or_not
-def test_a_node_without_room_for_a_floor_retracts_and_says_so(keys, is_signed):
+def test_a_node_without_room_for_a_floor_erases_what_it_holds_and_fails(keys, is_signed):
     key, sign = (keys[0], ("--sign", keys[0])) if is_signed else (None, ())
     with cluster("--records-max", "100", *((*ED25519, keys[1]) if is_signed else ())) as nodes:
         node = nodes.add().wait_ready()
@@ -138,8 +138,10 @@ def test_a_node_without_room_for_a_floor_retracts_and_says_so(keys, is_signed):
         # Where the nodes can sign, a name also needs room to cancel its plan, and is refused without.
         for argument in ("w/p/", "w/plain", "w/name") if is_signed else ("w/p/", "w/plain"):
             done = dayfly("retract", argument, *sign, DAYFLY_NODE=node.url)
-            assert (done.code, "may return" in done.err) == (0, True), done.err
-        assert not is_signed or "may return" in client.retract_series("w/python").warning
+            assert (done.code, "may return" in done.err) == (1, True), done.err
+        if is_signed:
+            with pytest.raises(NodeRefused, match=r"store-full.*may return"):
+                client.retract_series("w/python")
         assert texts(client) == []
 
 
@@ -161,6 +163,19 @@ def test_a_node_of_the_last_release_loses_all_that_it_holds(keys, is_signed, tmp
             assert dayfly("retract", argument, *sign, "--wait", "all", DAYFLY_NODE=node.url).code == 0
         assert client.retract_series("w/python", wait="all").retracted == 1
         assert texts(client) == []
+
+
+def test_a_signed_retraction_tells_a_prefix_from_a_name_that_was_retracted(keys):
+    with run_node(validator="ed25519", validator_key_file=keys[1]) as node:
+        client = Client(node.url, signing_key_file=keys[0])
+        for name in ("w/k", "w/k/below", "w/slash/"):
+            client.set(name, name)
+        for _ in range(2):
+            with pytest.raises(NodeRefused, match="is-a-prefix"):
+                client.retract_series("w/k/")
+            client.retract_series("w/slash/")
+            assert dayfly("retract", "w/k", "--sign", keys[0], DAYFLY_NODE=node.url).code == 0
+        assert texts(client) == ["w/k/below"]
 
 
 def test_an_unsigned_retraction_is_told_how_to_sign(keys):

@@ -252,40 +252,32 @@ def test_a_node_that_is_behind_loses_only_reads_and_only_to_a_better_one(
 
 
 @pytest.mark.parametrize("status", [200, 404])
-@pytest.mark.parametrize(
-    ("method", "path", "second_word", "warnings"),
-    [
-        ("GET", "/v1/series/a", "behind", 1),
-        ("GET", "/v1/records/a", "behind", 1),
-        ("GET", "/v1/series/a", "ok", 0),
-        ("PUT", "/v1/series/a", "behind", 0),
-        ("GET", "/v1/node", "behind", 0),
-    ],
-)
-def test_records_from_a_node_that_is_behind_come_with_a_warning(status, method, path, second_word, warnings):
-    with (
-        mock_node(status, {"dayfly-health": "behind"}) as first,
-        mock_node(status, {"dayfly-health": second_word}) as second,
-    ):
+@pytest.mark.parametrize(("second_word", "warnings"), [("behind", 1), ("ok", 0)])
+def test_records_from_a_node_that_is_behind_come_with_a_warning(status, second_word, warnings):
+    headers = {
+        "ok": {"dayfly-health": "ok"},
+        "behind": {"dayfly-health": "behind", "dayfly-incomplete": "behind"},
+    }
+    with mock_node(status, headers["behind"]) as first, mock_node(status, headers[second_word]) as second:
         client, warned = Client(first.url, second.url), []
         client.transport.warn = warned.append
-        with suppress(NodeRefused), client.ask(method, path):
+        with suppress(NodeRefused), client.ask("GET", "/v1/series/a"):
             pass
+        assert client.transport.was_incomplete == bool(warnings)
         text = "is behind, so its answer may be outdated; see dayfly doctor"
         assert [text in each for each in warned] == [True] * warnings
 
 
-@pytest.mark.parametrize(("second_word", "asked", "warnings"), [("ok", 1, 0), ("behind", 0, 1)])
-def test_a_folders_indexes_are_retracted_where_it_was_listed(second_word, asked, warnings):
+@pytest.mark.parametrize(("second_word", "asked"), [("ok", 1), ("behind", 0)])
+def test_a_folders_indexes_are_retracted_where_it_was_listed(second_word, asked):
     with (
         mock_node(200, {"dayfly-health": "behind"}) as first,
         mock_node(200, {"dayfly-health": second_word}) as second,
     ):
         first.answer, second.answer = lambda _: b'{"indexes":0}', lambda _: b'{"indexes":1}'
-        client, warned = Client(first.url, second.url), []
-        client.transport.warn = warned.append
+        client = Client(first.url, second.url)
         serving(client)
-        assert (retract_indexes(client, "site/", {}).indexes, len(warned)) == (asked, warnings)
+        assert retract_indexes(client, "site/", {}).indexes == asked
 
 
 def test_each_change_of_a_node_is_logged_once_without_secrets(caplog):
