@@ -1,7 +1,7 @@
 """Recognise a command that `dayfly expect` has got as the alarm's text, because its `--` is missing.
 
-Such a line reports a success and runs nothing. But many programs are named by ordinary words, as in the text
-"sync is late". So a text of several words needs a further sign of a command.
+Such a line would report a success and run nothing. But many programs are named by ordinary words, as in the
+text "sync is late". So a text of several words needs a further sign of a command.
 """
 
 import os
@@ -9,7 +9,7 @@ import re
 import shlex
 import shutil
 
-from node.process.terminal import warn
+from node.process.terminal import EXIT_USAGE, end
 
 _SCRIPT = re.compile(r"(\.{1,2}|~)/.+|.+\.(sh|bash|py|pl|rb|php|ps1|bat|cmd|exe)")
 _ASSIGNMENT = re.compile(r"[A-Z_][A-Z0-9_]*=.*")
@@ -28,13 +28,8 @@ _PROSE = re.compile(
 )
 
 
-def begins_with_program_path(text: str) -> bool:
-    first = text.partition(" ")[0]
-    return bool(os.path.dirname(first) and shutil.which(first))
-
-
-def warn_if_command(text: str) -> None:
-    """Warn if the alarm's text looks like a command, and show how to run it."""
+def refuse_command(text: str) -> None:
+    """Exit if the alarm's text looks like a command, and show both how to run it and how to keep it."""
     if not _looks_like_command(text):
         return
     if shlex.quote(text) == text:
@@ -43,15 +38,22 @@ def warn_if_command(text: str) -> None:
         words = ["bash", "-o", "pipefail", "-c", text]
     else:
         words = ["sh", "-c", text]
-    warn(f"{text!r} was not run, but taken as the alarm's text; to run it, write -- {shlex.join(words)}")
+    end(
+        f"{text!r} looks like a command, so nothing was reported\n"
+        f"To run it, write -- {shlex.join(words)}\n"
+        "If it is the alarm's text, reword it, or end the line with -- true",
+        EXIT_USAGE,
+    )
 
 
 def _looks_like_command(text: str) -> bool:
     if "&&" in text or "||" in text:
         return True
-    if not text.strip() or _PROSE.search(_QUOTED.sub("", text)):
+    first, *others = text.split() or [""]
+    if os.path.dirname(first) and shutil.which(first):
+        return True
+    if not first or _PROSE.search(_QUOTED.sub("", text)):
         return False
-    first, *others = text.split()
     if _LAUNCHER.fullmatch(first) or _SCRIPT.fullmatch(first) or _ASSIGNMENT.fullmatch(first):
         return True
     if others and _OPTION.fullmatch(others[0]):

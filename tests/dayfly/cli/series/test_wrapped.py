@@ -178,14 +178,23 @@ def test_the_wrapper_does_not_wait_for_the_answer_to_its_start(tmp_path):
         ("base64 dump", "-- sh -c 'base64 dump'"),
         ("outside-of-path --full", "-- sh -c 'outside-of-path --full'"),
         ('job.sh "copy of today"', "-- sh -c 'job.sh \"copy of today\"'"),
+        ("/bin/echo to nas", "-- sh -c '/bin/echo to nas'"),
         ("LANG=C job", "-- sh -c 'LANG=C job'"),
         ("ls | wc", "-- bash -o pipefail -c 'ls | wc'"),
     ],
 )
-def test_a_text_that_looks_like_a_command_is_reported_with_a_warning(run, text, fix):
+def test_a_text_that_looks_like_a_command_is_refused_and_nothing_is_reported(run, node, text, fix):
     done = run("expect", "text/command", "--within", "1h", text)
-    assert (done.code, done.lines[0]["raw"]) == (0, text)
+    assert (done.code, node.ask("GET", "/v1/checks/text/command").status) == (2, 404)
     assert f"write {fix}\n" in done.err
+
+
+def test_the_refusal_names_the_step_that_keeps_such_a_text_as_the_alarm(node, client):
+    line = ("expect", "text/borg", "--within", "1h", "--node", node.url, "borg backup")
+    step = dayfly(*line).err.rpartition("end the line with ")[2].split()
+    assert dayfly(*line, *step).code == 0
+    assert client.check("text/borg").state == "up"
+    assert b"borg backup" in node.ask("GET", "/v1/checks/text/borg").body
 
 
 @pytest.mark.heavy_after_first
@@ -204,10 +213,9 @@ def test_a_text_that_looks_like_a_command_is_reported_with_a_warning(run, text, 
         "backup.sh didn't run",
     ],
 )
-def test_an_ordinary_text_gets_no_such_warning(run, text):
+def test_an_ordinary_text_is_taken(run, text):
     done = run("expect", "text/plain", "--within", "1h", text)
-    assert done.code == 0
-    assert "was not run" not in done.err
+    assert (done.code, done.lines[0]["raw"]) == (0, text)
 
 
 TOKEN = "tk_" + "s3cret789" * 3 + "xy"
@@ -233,6 +241,7 @@ def test_a_failure_shows_no_token(node, name, command):
 
 @pytest.mark.heavy
 def test_the_text_of_an_alarm_shows_no_token(node):
-    """Without `--`, a command in quotes becomes that text."""
-    dayfly("expect", "token/text", "--within", "1h", "--node", node.url, f"curl -u :{TOKEN} example.org")
+    line = ("expect", "token/text", "--within", "1h", "--node", node.url, f"curl -u :{TOKEN} example.org")
+    assert "s3cret" not in dayfly(*line).err
+    dayfly(*line, "--define")
     assert f"curl -u :{'*' * 32} example.org".encode() in node.ask("GET", "/v1/checks/token/text").body
