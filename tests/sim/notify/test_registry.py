@@ -149,7 +149,7 @@ def test_a_destination_a_pause_and_a_machine_spread_when_checks_have_filled_thei
     cluster.stop(cedar, "leave", disk=False)
     warnings = [expect(cluster, ash, f"a/{number}", "x" * 7_700) for number in range(8)]
     assert warnings[0] == ""
-    assert "of the registry, so this alarm rings only once" in warnings[-1]
+    assert "of the registry" in warnings[-1]
     cluster.add_rule("second")
     cluster.hold(ash, "ops/old", 3_600)
     cedar = cluster.start(cedar.machine)

@@ -1,7 +1,7 @@
 """Keep a check ringing that has a report, but no definition.
 
-A check is *undefined* if the registry had no room for its definition, or if that has not arrived yet, or was
-lost with a damaged registry. So are the checks in a data directory of 0.2.0, which has no registry.
+A check is *undefined* if its definition has not arrived yet, or was lost with a damaged registry. So are
+those that a release before 0.17.0 took beyond the quota, and those in a data directory of 0.2.0.
 It is shown with a guessed definition. Its alarm fires once, as a scheduled message does. It gets a definition
 with its next report, or when the scheduler cannot send that alarm.
 
