@@ -106,3 +106,24 @@ def test_the_command_says_how_to_end_a_value_that_lies_ahead_on_another_node(tmp
         assert "run this with --node for each node that still has it" in first.err
         assert retract(origin, "20s").code == 0
         assert origin.ask("GET", f"/v1/series/{NAME}").status == 410
+
+
+def test_a_value_that_peers_do_not_take_yet_is_no_success(tmp_path):
+    with after_a_clock_was_ahead(tmp_path, 2 * HOUR_S) as c:
+        (origin,) = c.nodes
+        assert dayfly("set", NAME, "alone", "--node", origin.url).code == 0
+        peer = c.add()
+        c.wait_linked()
+        assert origin.ask("PUT", f"/v1/series/{NAME}", "shut").status == 202
+        assert origin.ask("PUT", f"/v1/files/{NAME}?version=1", "shut").headers["warning"]
+        assert peer.ask("GET", f"/v1/series/{NAME}").status == 404
+        done = dayfly("set", NAME, "shut", "--node", origin.url)
+        assert (done.code, "retract the name" in done.err) == (4, True)
+        client = Client(origin.url)
+        assert "other nodes take it only" in client.set(NAME, "shut").warning
+        receipts = client.post_many(["x", "y"], ids=["home/1", "shed/1"], attributes=SERIES)
+        assert [bool(receipt.warning) for receipt in receipts] == [True, False]
+
+        assert dayfly("retract", NAME, "--node", origin.url).code == 0
+        assert dayfly("set", NAME, "locked", "--wait", "all", "--node", origin.url).code == 0
+        assert peer.get(f"/v1/series/{NAME}")["raw"] == "locked"

@@ -67,7 +67,9 @@ async def test_beyond_a_day_a_value_is_refused_but_counts_as_a_report(route):
 async def test_a_repeat_of_a_stored_value_succeeds_however_far_it_is_ahead():
     async with site() as it:
         set_ahead(it, 25 * HOUR_MS)
-        assert await it.status(ADMIN, "POST /v1/records", VALUE | {"id": "home/old", "raw": "open"}) == 200
+        answer = await it.ask(ADMIN, "POST /v1/records", VALUE | {"id": "home/old", "raw": "open"})
+        assert not it.node.ready  # It may have peers, which would not take the value yet.
+        assert (answer.status, json.loads(answer.body)["result"]) == (202, "exists")
 
 
 @pytest.mark.parametrize("ahead_ms", [300_000, 23 * HOUR_MS, 25 * HOUR_MS])
