@@ -9,10 +9,9 @@ from typing import TYPE_CHECKING
 import click
 
 from dayfly.cli.prefixes import prefix_to_read
-from dayfly.cli.service.environment import left_out_warning
 from node.inputs.names import plain
 from node.installation import in_image
-from node.process.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end, warn
+from node.process.terminal import EXIT_REFUSED, EXIT_UNREACHABLE, end
 from node.settings.folders import config_folder, data_folder, for_writing
 from node.settings.sources import FILE_NAME, usual_file
 from node.settings.table import SETTINGS
@@ -104,7 +103,7 @@ def install(
     lingering, so that the node runs from boot on and after you log out. If the system refuses that, the exit
     code is 1, and the node runs only until you log out.
     """
-    from dayfly.cli.service import inbox_service, node_service, starting
+    from dayfly.cli.service import inbox_service, node_service
 
     if folder and file:
         raise click.UsageError("--config is for a node; install the node and the inbox one after the other")
@@ -124,11 +123,8 @@ def install(
         else:
             manager = node_service.node_manager(file)
         text = manager.text()
-    if not folder and (warning := left_out_warning(starting.NAME)):
-        warn(warning)
     if only_print:
-        click.echo(plain(f"Would write {manager.place}"), err=True)
-        click.echo(text, nl=False)
+        _print_installation(manager, text)
         return
     if folder:
         with _reported():
@@ -148,6 +144,16 @@ def install(
         f"Service:  {manager.place}",
     )
     _finish(manager)
+
+
+def _print_installation(manager: Manager, text: str) -> None:
+    from dayfly.cli.service.environment import private_file, private_variables
+
+    if names := ", ".join(private_variables()):
+        private = f"{private_file(manager.name)}, which only you can read"
+        click.echo(plain(f"Would write {names} into {private}"), err=True)
+    click.echo(plain(f"Would write {manager.place}"), err=True)
+    click.echo(text, nl=False)
 
 
 def _check_installable() -> None:
@@ -170,6 +176,7 @@ def _finish(manager: Manager) -> None:
 @click.option("--inbox", is_flag=True, help="Remove the inbox instead of the node. Its files stay.")
 def remove(inbox: bool) -> None:
     """Stop the node and uninstall the service. The node's data and settings stay."""
+    from dayfly.cli.service.environment import private_file
     from dayfly.cli.service.inbox_service import inbox_manager
     from dayfly.cli.service.node_service import node_manager
 
@@ -178,6 +185,7 @@ def remove(inbox: bool) -> None:
         if found := manager.is_installed() or manager.is_present():
             manager.stop()
             manager.unregister()
+        private_file(manager.name).unlink(missing_ok=True)
         if inbox:
             _say("The inbox is removed. Its files stay." if found else "No inbox is installed.")
         elif inbox_manager().is_installed():
@@ -314,6 +322,7 @@ def _inbox_status(manager: Manager) -> None:
 @click.pass_context
 def run(ctx: click.Context, log: bool, name: str, arguments: tuple[str, ...]) -> None:
     """Run a command as the service NAME. Installed services call this, so it must stay compatible."""
+    from dayfly.cli.service.environment import load_private
     from dayfly.cli.service.managers import log_file
     from dayfly.cli.service.presence import present
     from node.process.logs import redirect_to_file
@@ -321,6 +330,7 @@ def run(ctx: click.Context, log: bool, name: str, arguments: tuple[str, ...]) ->
     with _reported():
         if log:
             redirect_to_file(log_file(name))
+        load_private(name)
         ctx.with_resource(present(name))
         data_folder().mkdir(0o700, parents=True, exist_ok=True)
         os.chdir(data_folder())  # each system starts in another folder, which could have a dayfly.toml

@@ -1,8 +1,16 @@
-"""Which of the shell's variables are written into a service, which inherits none by itself."""
+"""Which of the shell's variables a service gets, since it inherits none by itself.
 
+Those that the service's definition cannot hold go into a private file, which `dayfly service run` reads.
+"""
+
+import json
 import os
+from contextlib import suppress
+from pathlib import Path
 
 from node import system
+from node.settings.folders import state_folder
+from storage.data_dir import replace_file
 
 # They say where Dayfly, its folders and ffmpeg are.
 _PLACES = ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "PYTHONPATH", "PATH")
@@ -16,21 +24,29 @@ def carried_variables() -> dict[str, str]:
     return carried | {name: value for name, value in _network().items() if _can_carry(name, value)}
 
 
-def left_out_warning(service: str) -> str:
-    """Return how to set the proxies and authorities that the service will lack, or "" if there are none."""
-    names = ", ".join(name for name, value in _network().items() if not _can_carry(name, value))
-    if not names:
-        return ""
-    kind = system.service_manager()
-    if kind == "run-key":
-        return f"after a login, the service gets {names} only from your account; type: setx NAME VALUE"
-    found = f"the service does not get {names}, because its file may hold no password or control character"
-    if kind == "launchd":
-        fix = "after each login, type: launchctl setenv NAME VALUE"
+def private_variables() -> dict[str, str]:
+    return {name: value for name, value in _network().items() if not _can_carry(name, value)}
+
+
+def private_file(service: str) -> Path:
+    return state_folder() / f"{service}.environment.json"
+
+
+def save_private(service: str) -> None:
+    """Raises OSError."""
+    path = private_file(service)
+    if variables := private_variables():
+        path.parent.mkdir(0o700, parents=True, exist_ok=True)
+        replace_file(path, json.dumps({"version": 1, "variables": variables}).encode())
     else:
-        fix = "write NAME=VALUE into a file that only you can read, and add EnvironmentFile=FILE"
-        fix += f" under [Service] with: systemctl --user edit {service}"
-    return f"{found}; {fix}; then: dayfly service restart"
+        path.unlink(missing_ok=True)
+
+
+def load_private(service: str) -> None:
+    """Set the saved variables, unless the user has given the service other values. Raises OSError."""
+    with suppress(FileNotFoundError):
+        for name, value in json.loads(private_file(service).read_bytes())["variables"].items():
+            os.environ.setdefault(name, value)
 
 
 def _network() -> dict[str, str]:

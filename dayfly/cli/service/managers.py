@@ -11,6 +11,7 @@ from pathlib import Path
 
 from dayfly.cli.clock import now_ms
 from dayfly.cli.service import texts
+from dayfly.cli.service.environment import private_file, save_private
 from dayfly.cli.service.presence import running_pid
 from dayfly.cli.service.texts import STOP_S, Service, ServiceError
 from node import system
@@ -31,6 +32,7 @@ class Manager(ABC):
 
     def __init__(self, service: Service) -> None:
         self._service = service
+        self.name = service.name
 
     def is_present(self) -> bool:
         """Whether its process runs and has come as far as `dayfly service run`."""
@@ -92,6 +94,7 @@ def install_checked[T](manager: Manager, start: Callable[[], T]) -> T:
     if was_installed := manager.is_installed():
         manager.stop()
     try:
+        save_private(manager.name)
         return start()
     except (ServiceError, OSError) as error:
         with contextlib.suppress(ServiceError, OSError):
@@ -99,6 +102,9 @@ def install_checked[T](manager: Manager, start: Callable[[], T]) -> T:
         if not was_installed and manager.is_installed():
             with contextlib.suppress(ServiceError):
                 manager.unregister()
+        if not was_installed:
+            with contextlib.suppress(OSError):
+                private_file(manager.name).unlink()
         state = "still installed, but stopped" if manager.is_installed() else "not installed"
         raise ServiceError(f"{error}\nThe service is {state}.") from None
 

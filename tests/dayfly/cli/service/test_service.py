@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
+from base64 import b64encode
 from math import inf
 from pathlib import Path
 from types import SimpleNamespace
@@ -285,7 +286,7 @@ def test_stop_start_and_restart_keep_the_installation(user):
 
 
 @pytest.mark.heavy
-def test_a_service_gets_the_proxy_and_the_authorities_but_no_password(tmp_path):
+def test_the_unit_has_the_proxy_and_the_authorities_but_no_password(tmp_path):
     variables = {
         "https_proxy": "proxy.test:3128",
         "SSL_CERT_FILE": "ca.pem",
@@ -295,8 +296,29 @@ def test_a_service_gets_the_proxy_and_the_authorities_but_no_password(tmp_path):
     assert "https_proxy=proxy.test:3128" in done.out
     assert f"SSL_CERT_FILE={tmp_path}/ca.pem" in done.out
     assert "s3cret" not in done.out + done.err
-    assert "does not get ALL_PROXY" in done.err
-    assert "EnvironmentFile=" in done.err
+    assert "Would write ALL_PROXY into" in done.err
+    assert not list(tmp_path.rglob("*.environment.json"))
+
+
+@pytest.mark.heavy_after_first
+def test_an_alert_of_the_service_takes_the_proxy_with_its_password(user):
+    def files_with_password():
+        return [path for path in user.home.rglob("*") if path.is_file() and b"s3cret" in path.read_bytes()]
+
+    assert user.run("keygen", "-o", "cluster.key").code == 0
+    user.configure(f'key_file = "{user.home / "cluster.key"}"')
+    with socket.create_server(("127.0.0.1", 0)) as proxy:
+        proxy.settimeout(30)
+        done = user.service("install", HTTP_PROXY=f"http://ann:s3cret@127.0.0.1:{proxy.getsockname()[1]}")
+        assert (done.code, "PROXY" in done.err) == (0, False)
+        assert [path.stat().st_mode & 0o777 for path in files_with_password()] == [0o600]
+        assert user.service("restart").code == 0
+        adding = user.command("notify", "add", "hook", "http://alerts.test/")
+        with subprocess.Popen(adding, env=user.environment) as command, proxy.accept()[0] as asked:
+            assert b64encode(b"ann:s3cret") in asked.recv(65536)
+            command.kill()
+    assert user.service("remove").code == 0
+    assert files_with_password() == []
 
 
 def waited(monkeypatch, *, reads_until_s, answers_at_s=inf, killed_every_s=inf):
