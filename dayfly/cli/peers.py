@@ -6,6 +6,7 @@ from urllib.parse import quote
 import click
 import msgspec
 
+from dayfly.cli.confirmation import end_unconfirmed
 from dayfly.cli.options import json_option, node_options, text_to_send, wants_json
 from dayfly.cli.peer_words import (
     FORGET_HINT,
@@ -21,7 +22,7 @@ from dayfly.cli.table import print_table, wrapped
 from dayfly.client import Client, DayflyError
 from node.http_client.errors import NodeRefused
 from node.inputs.names import plain
-from node.process.terminal import EXIT_USAGE, end
+from node.process.terminal import EXIT_USAGE, end, tell
 
 
 class _PeersAsSent(msgspec.Struct):
@@ -41,6 +42,7 @@ class _Forgotten(msgspec.Struct):
     forgotten: list[Peer]
     unconfirmed: list[str] = []
     old_disks: list[str] = []
+    away: list[str] = []
 
 
 @click.command()
@@ -122,12 +124,14 @@ def forget(name: str, more: tuple[str, ...], client: Client, as_json: bool) -> N
     dayfly forget web-3 web-4
 
     NAME is a name, an address or an id from `dayfly peers`. If the node returns, it is a member again.
+    The exit code is 4 if a running or watched node has not confirmed, so name all that are gone in one call.
     """
     names = dict.fromkeys((name, *more))
     if "" in names:
         end("NAME is empty; `dayfly peers` lists the names", EXIT_USAGE)
     refusals: list[NodeRefused] = []
     unconfirmed: list[str] = []
+    away: list[str] = []
     for each in names:
         try:
             found = _forget(each, client, as_json)
@@ -140,13 +144,12 @@ def forget(name: str, more: tuple[str, ...], client: Client, as_json: bool) -> N
         gone = {peer.name or peer.address for peer in found.forgotten}
         unconfirmed = [node for node in unconfirmed if node not in gone and node not in found.unconfirmed]
         unconfirmed += found.unconfirmed
-    if unconfirmed:
-        warning = f"warning: not confirmed by {', '.join(unconfirmed)}; they forget it once they have linked"
-        click.echo(wrapped(warning), err=True)
+        away += found.away
     for earlier in refusals[:-1]:
         click.echo(wrapped(f"dayfly: {earlier}"), err=True)
     if refusals:
         raise refusals[-1]
+    end_unconfirmed(unconfirmed, away, "its alarm may ring there", tell, allow_away=True)
 
 
 def _forget(name: str, client: Client, as_json: bool) -> _Forgotten:

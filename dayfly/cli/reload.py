@@ -44,8 +44,7 @@ def reload(wanted: str) -> None:
     It reads --key-file, --tokens-file, --http-cert, --http-key and secrets given as file:PATH, and
     disconnects clients whose secret is no longer valid. Run it on the node's machine, as the user who started
     the node. It does what SIGHUP does, and tells the result. The exit code is 0 if all was reloaded, 1 if an
-    old key, secret or certificate stays in use, 2 if several nodes match, and 3 if none is found. A missing
-    certificate file only gives a warning.
+    old key, secret or certificate stays in use, 2 if several nodes match, and 3 if none is found.
     """
     node = choose(wanted, _OTHERS)
     click.echo(plain(f"{node.name}: {reload_node(node)}"))

@@ -42,14 +42,13 @@ class ServedCertificate:
     def reload(self) -> str:
         """Serve the files if they have changed, and return the result for the user.
 
-        Raises ValueError if a changed pair cannot be used. The old certificate then stays in use.
+        Raises ValueError if a file is missing or unusable. The old certificate then stays in use.
         """
         digests = self._read_digests()
         if digests.items() <= self._digests.items():
             if missing := [str(path) for path in self._digests if path not in digests]:
-                warning = f"{' and '.join(missing)} not found; the old certificate stays in use"
-                _log.warning(warning)
-                return f"warning: {warning}"
+                fix = "move it back, or restart the node with the new path"
+                raise ValueError(f"{' and '.join(missing)} not found; {fix}")
             return "the certificate is unchanged"
         context = server_context(self._certificate, self._key)
         shown = _shown_by(context)

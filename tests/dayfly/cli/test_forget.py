@@ -103,3 +103,15 @@ def test_machines_leave_by_themselves_keep_a_given_id_or_are_forgotten_together(
     assert "knows no node 'typo'" in forgotten.err
     assert "not confirmed" not in forgotten.err
     assert rows(pi) == []
+
+
+def test_forgetting_is_unconfirmed_while_a_watched_machine_is_off(add, run):
+    pi = add("pi")
+    others = [add("nas"), add("web"), add("desk"), add("laptop", "--down-after", "off")]
+    wait_until(lambda: sum(is_member for _, _, is_member in rows(pi)) == 4, "all enrol")
+    for node in others:
+        stop(node)
+    partial = run("forget", "desk", "--node", pi.url)
+    assert (partial.code, "not confirmed by" in partial.err) == (4, True)
+    done = run("forget", "nas", "web", "--node", pi.url)
+    assert (done.code, "not confirmed by laptop;" in done.err) == (0, True)

@@ -148,7 +148,7 @@ def test_https_trusts_exactly_the_certificate_of_the_node(tmp_path, keys, reload
     with lone_node("--key-file", str(keys), "--http-cert", str(pem), tls=True):
         pem.unlink()
         done = reload()
-        assert (done.code, f"warning: {pem} not found" in done.out) == (0, True)
+        assert (done.code, f"{pem} not found" in done.err) == (1, True)
         (local,) = running_nodes()
         with pytest.raises(NodeUnreachable, match="not at that address"):
             reload_node(msgspec.structs.replace(local, certificate="AAAA"))
