@@ -253,3 +253,64 @@ def test_a_retracted_video_that_is_sent_twice_is_one_file(node, tab):
     assert node.ask("DELETE", f"/v1/files/{first}").status == 200
     (second,) = ids_after_upload(2)
     assert ids_after_upload(3) == [second]
+
+
+def test_ending_a_check_names_the_machines_that_have_not_confirmed(open_tab, tmp_path):
+    (key := tmp_path / "key").touch(0o600)
+    key.write_text(ClusterKey(b"e" * 32).line)
+    with cluster("--key-file", str(key)) as c:
+        node = c.add("--name", "pi")
+        nas = c.add("--name", "nas", "--data-dir", str(tmp_path / "nas"), "--down-after", "5m")
+        laptop = c.add("--name", "laptop", "--data-dir", str(tmp_path / "laptop"))
+        c.wait_linked()
+        wait_until(lambda: len(node.get("/v1/status")["machines"]) == 3, "all are members")
+        node.ask("PUT", "/v1/checks/backup?in=26h", "")
+        nas.kill()
+        laptop.kill()
+        wait_until(lambda: all(peer["state"] == "lost" for peer in node.peers), "both are gone")
+        tab = open_tab(node)
+        tab.page.get_by_role("button", name="End backup").click()
+        press(tab, "#check-action", "End")
+        expect(tab.page.locator("#check-action[open] .result")).to_have_text(
+            "Ended here, but not confirmed by nas, which may still ring. laptop learns of it when it is back."
+        )
+        tab.close()
+
+
+def test_a_cancellation_that_a_node_has_not_confirmed_promises_nothing(node, tab):
+    put(node, "home/slow?in=1h", "text")
+    receipt = {"reach": {"ok": 1, "of": 2, "ms": 5000}}
+    tab.page.route(
+        "**/v1/records/home*", lambda route: route.fulfill(response=route.fetch(), status=202, json=receipt)
+    )
+    tab.page.get_by_role("button", name="Cancel home/slow").click()
+    press(tab, "#message-action", "Cancel the message")
+    expect(tab.page.locator("#message-action .result")).to_have_text(
+        "Cancelled on 1/2 nodes. The others may still post it."
+    )
+
+
+@pytest.mark.parametrize("reach", [None, {"ok": 1, "of": 2, "ms": 5000}])
+def test_a_value_that_peers_do_not_take_yet_is_not_promised_to_them(tab, reach):
+    warning = "it is stamped 2h ahead of this node's clock, so other nodes take it only then"
+    receipt = {"id": "ahead/1", "result": "stored", "warning": warning, **({"reach": reach} if reach else {})}
+    tab.page.route("**/v1/series/ahead*", lambda route: route.fulfill(status=202, json=receipt))
+    words = tab.post("1", "ahead/value")
+    assert words.endswith("other nodes take it only then.")
+    assert "nodes will" not in words
+    expect(tab.page.locator("#post-result")).to_have_attribute("data-kind", "partial")
+
+
+def test_the_dialog_of_a_value_says_that_the_node_may_lack_a_newer_one(node, tab):
+    def behind(route):
+        answer = route.fetch()
+        route.fulfill(response=answer, headers={**answer.headers, "dayfly-incomplete": "behind"})
+
+    put(node, "old/value", "1", "2")
+    for path in ("series", "plots"):
+        tab.page.route(f"**/v1/{path}/old*", behind)
+    tab.open("/#name=old/value")
+    expect(tab.page.locator("#history")).to_contain_text("This node lacks records, so this may be outdated.")
+    expect(tab.page.locator("#history .chart")).to_be_visible()
+    expect(tab.page.locator("#history .plot-note")).to_be_hidden()
+    tab.page.unroute_all(behavior="ignoreErrors")

@@ -150,20 +150,23 @@ export async function request(verb, target, length = "") {
     if (!sent) return ["bad", "Nothing has changed: this needs a login."];
     const { answer, receipt } = sent;
     if (!answer.ok) return ["bad", `Refused: ${receipt.detail ?? `status ${answer.status}`}`];
-    const { reach } = receipt;
-    if (reach && (answer.status === 202 || reach.lost))
-      return [
-        "partial",
-        `${done} on ${reach.ok}/${plural(reach.of, "node")}.${caveats(reach, `may still ${risk}`)}`,
-        receipt,
-      ];
-    if (!receipt.unconfirmed?.length) return ["good", done, receipt];
-    return [
-      "partial",
-      `${done} here, but not confirmed by ${receipt.unconfirmed.join(", ")}, which may still ${risk}.`,
-      receipt,
-    ];
+    const doubts = doubtsOf(receipt, answer.status === 202, risk);
+    return doubts ? ["partial", `${done} ${doubts}`, receipt] : ["good", done, receipt];
   } catch {
     return ["bad", "The node did not answer, so this may or may not be done. Try again."];
   }
+}
+
+/** Say which nodes may not know of the change, as the rest of a sentence. Return an empty text if all do. */
+function doubtsOf({ reach, unconfirmed = [], away = [] }, fallsShort, risk) {
+  if (reach && (fallsShort || reach.lost)) {
+    const rest = caveats(reach, `may still ${risk}`, `The others may still ${risk}.`);
+    return `on ${reach.ok}/${plural(reach.of, "node")}.${rest}`;
+  }
+  if (!unconfirmed.length) return "";
+  const silent = unconfirmed.filter((name) => !away.includes(name));
+  const here = silent.length
+    ? `here, but not confirmed by ${silent.join(", ")}, which may still ${risk}.`
+    : "here.";
+  return [here, ...away.map((name) => `${name} learns of it when it is back.`)].join(" ");
 }

@@ -21,7 +21,7 @@ export async function answerTo(path, headers, timeoutMs = TIMEOUT_MS) {
   return answer;
 }
 
-/** GET `/v1/ROUTE/NAME` from a node that has caught up. Return the body, or else the trouble in words. */
+/** GET `/v1/ROUTE/NAME` from a node that has caught up. Return the body if any, and any trouble in words. */
 export async function askAbout(route, name, query = {}, timeoutMs = TIMEOUT_MS) {
   // A browser resolves these two in a path, even if they are percent-encoded.
   if (name === "." || name === "..")
@@ -33,10 +33,14 @@ export async function askAbout(route, name, query = {}, timeoutMs = TIMEOUT_MS) 
       signal: AbortSignal.timeout(timeoutMs),
     });
     const body = await answer.json();
-    if (answer.ok) return { body, trouble: "" };
+    const doubt = answer.headers.has("dayfly-incomplete")
+      ? "This node lacks records, so this may be outdated."
+      : "";
+    if (answer.ok) return { body, trouble: doubt };
     if (body.code === "catching-up")
       return { body: null, trouble: "This node is still loading records from other nodes." };
-    return { body: null, trouble: sentence(body.detail ?? `the node answered ${answer.status}`) };
+    const refusal = sentence(body.detail ?? `the node answered ${answer.status}`);
+    return { body: null, trouble: `${refusal} ${doubt}`.trim() };
   } catch {
     return { body: null, trouble: "The node does not answer." };
   }

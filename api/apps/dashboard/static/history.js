@@ -146,7 +146,7 @@ class NameHistory {
 
   async #loadPlot() {
     const { body, trouble } = await askAbout("plots", this.name, { points: PLOT_POINTS }, LARGE_TIMEOUT_MS);
-    this.plotState = trouble && `The plot could not be loaded. ${trouble}`;
+    this.plotState = body ? "" : `The plot could not be loaded. ${trouble}`;
     this.#showPlotState();
     this.chart.draw(body ?? { points: [] });
   }

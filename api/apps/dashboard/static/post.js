@@ -195,8 +195,10 @@ function targetWords(id, prefix) {
   return `Goes into the topic “${topic.slice(0, -1) || topic}”${id ? `, as ${id}` : ""}.`;
 }
 
-function outcome({ result, reach }) {
+function outcome({ result, reach, warning }) {
   const before = result === "exists" ? "The record was already there. " : "";
+  // The warning says that the other nodes refuse the record for now.
+  if (warning) return `${before}Stored on this node, but ${warning}.`;
   if (!reach) return `${before}Stored on this node. The other nodes will have it in a moment.`;
   if (reach.ok < reach.of) {
     return `${before}${reach.ok}/${plural(reach.of, "node")} after ${count(reach.ms)} ms.${caveats(reach, "may lack the record")}`;
