@@ -267,7 +267,7 @@ def test_ending_a_check_names_the_machines_that_have_not_confirmed(open_tab, tmp
         node.ask("PUT", "/v1/checks/backup?in=26h", "")
         nas.kill()
         laptop.kill()
-        wait_until(lambda: all(peer["state"] == "lost" for peer in node.peers), "both are gone")
+        wait_until(lambda: not node.peers, "both are gone")
         tab = open_tab(node)
         tab.page.get_by_role("button", name="End backup").click()
         press(tab, "#check-action", "End")
