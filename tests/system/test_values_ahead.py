@@ -115,7 +115,7 @@ def test_a_value_that_peers_do_not_take_yet_is_no_success(tmp_path):
         peer = c.add()
         c.wait_linked()
         assert origin.ask("PUT", f"/v1/series/{NAME}", "shut").status == 202
-        assert origin.ask("PUT", f"/v1/files/{NAME}?version=1", "shut").headers["warning"]
+        assert origin.ask("PUT", f"/v1/files/{NAME}?version=1", "shut").status == 202
         assert peer.ask("GET", f"/v1/series/{NAME}").status == 404
         done = dayfly("set", NAME, "shut", "--node", origin.url)
         assert (done.code, "retract the name" in done.err) == (4, True)

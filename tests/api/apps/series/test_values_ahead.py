@@ -68,7 +68,7 @@ async def test_a_repeat_of_a_stored_value_succeeds_however_far_it_is_ahead():
     async with site() as it:
         set_ahead(it, 25 * HOUR_MS)
         answer = await it.ask(ADMIN, "POST /v1/records", VALUE | {"id": "home/old", "raw": "open"})
-        assert not it.node.ready  # It may have peers, which would not take the value yet.
+        assert it.node.cluster.census.size == 2  # It still seeks a peer, which would not take the value yet.
         assert (answer.status, json.loads(answer.body)["result"]) == (202, "exists")
 
 
