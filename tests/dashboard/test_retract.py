@@ -167,7 +167,7 @@ def test_a_floor_alone_removes_the_row_of_its_name(open_tab, tmp_path):
 
 def test_a_used_id_gets_a_new_value(node, tab):
     tab.refusals = True
-    for raw, is_value in (("20", False), ("21", True), ("20", True), ("20", False)):
+    for raw, is_value in (("20", False), ("20", False), ("21", True), ("20", True), ("20", True)):
         assert tab.post(raw, "garden/temp").startswith("New value of garden/temp.") == is_value
         assert node.get("/v1/series/garden/temp")["raw"] == raw
     node.ask("DELETE", "/v1/series/garden/temp")
