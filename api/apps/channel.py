@@ -2,23 +2,24 @@
 
 Records from peers are left to the node that took them. No single node takes the message of a plan, so there
 the nodes take turns, and the first claims it. The queue is bounded and in memory, and holds up no post.
+
+Of a topic's failed messages, only the newest is tried again, because an outage must not end in a flood.
+Retries share one backoff, and wait for new messages.
 """
 
-import http.client
-import ssl
+import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
 import trio
 
-from cluster.pacing import LogLimit
+from cluster.pacing import LogLimit, backoff_s
 from eventbus import Event, RecordStored, Wakeup
 from eventbus.log import Logger
 from node.admission import is_hidden
+from node.core import StoreUnreadable
 from node.delivery.failure import Failure
-from node.delivery.sink import Sink
-from node.http_client.untrusted import why_untrusted
 from node.node import Node
 from node.schema.channel import ChannelStatistics
 from validator import Record
@@ -32,8 +33,16 @@ REQUESTS_PER_TOPIC_MAX: Final = 100
 
 REQUEST_S: Final = 10.0
 
-# Pauses of 1, 5 and 25 s. They also slow down a node that is over the receiver's rate limit.
-BACKOFF: Final = (1.0, 25.0, 5.0)
+# After a failure, new messages wait too. So a short outage fails only a few of a burst.
+PAUSE_S: Final = 1.0
+RATE_LIMIT_PAUSE_S: Final = 10.0
+
+# The longest pause between two retries, and for how long after its first failure a message gets them.
+RETRY_PAUSE_S_MAX: Final = 60.0
+RETRY_S_MAX: Final = 3_600.0
+
+# For so long, a message is retried even if its record has ended, as one with a TTL of seconds soon does.
+RETRY_S_MIN: Final = 30.0
 
 # Time for a claim to reach the next node. Later nodes share the last turn.
 TURN_S: Final = 0.3
@@ -57,6 +66,10 @@ class Notice(NamedTuple):
     digest: bytes
 
 
+# A target and a topic.
+_Key = tuple[str, str]
+
+
 class Wording(NamedTuple):
     """A channel's log lines. `field` is the key of its URL in them."""
 
@@ -71,7 +84,7 @@ class Channel:
     """Calls `send` once for each wanted record and each target, and again after a failure.
 
     Args:
-        send: gets `REQUEST_S`. The errors of `Endpoint.post` count as failures.
+        send: gets `REQUEST_S`. A failure that is `final` is not retried.
         wants: sees no tombstones and no hidden records.
         targets: by default, the URL in `statistics`. Nodes claim a plan's message for each target, so two
             channels must not share one.
@@ -89,13 +102,13 @@ class Channel:
     ) -> None:
         self._node = node
         self._send = send
-        self._sink = Sink(self._attempt, backoff=BACKOFF)
         self._counts = statistics
         self._wants = wants
         self._targets = targets or (statistics.url,)
         self._wording = wording or Wording()
         self._where = {self._wording.field: statistics.url}
-        self._waiting: dict[tuple[str, str], deque[Notice]] = {}  # by target and topic
+        self._waiting: dict[_Key, deque[Notice]] = {}
+        self._retries: dict[_Key, tuple[Notice, float]] = {}  # with the time of the first failure
         self._wakeup = Wakeup()
         self._unclaimed: list[Record] = []
         self._to_claim = Wakeup()
@@ -155,7 +168,7 @@ class Channel:
             await trio.lowlevel.checkpoint()
 
     def _add(self, target: str, record: Record) -> None:
-        key = target, record.id.rpartition("/")[0]
+        key = target, record.id.partition("/")[0]
         notices = self._waiting.get(key)
         if notices is None and len(self._waiting) < TOPICS_WAITING_MAX:
             notices = self._waiting[key] = deque(maxlen=REQUESTS_PER_TOPIC_MAX)
@@ -169,41 +182,93 @@ class Channel:
             self._wakeup.notify()
 
     async def _send_all(self) -> None:
+        failures, retry_at_s = 0, -math.inf
         while True:
-            await self._wakeup.take()
-            while self._waiting:
-                key = next(iter(self._waiting))
-                notices = self._waiting.pop(key)
-                notice = notices.popleft()
-                if notices:
-                    self._waiting[key] = notices
-                await self._sink.deliver(notice, self._failed)
-                self._counts.waiting -= 1
+            if self._waiting:
+                failure = await self._send_new()
+            elif self._retries and retry_at_s <= trio.current_time():
+                if not self._prune_retries():
+                    continue
+                failure = await self._send_again()
+            else:
+                with trio.move_on_at(retry_at_s if self._retries else math.inf):
+                    await self._wakeup.take()
+                continue
+            if failure is None:
+                failures, retry_at_s = 0, -math.inf
+            elif not failure.final:
+                failures += 1
+                retry_at_s = trio.current_time() + backoff_s(failures, PAUSE_S, RETRY_PAUSE_S_MAX)
+                await trio.sleep(
+                    failure.pause_s or (RATE_LIMIT_PAUSE_S if failure.status == 429 else PAUSE_S)
+                )
+
+    async def _send_new(self) -> Failure | None:
+        key = next(iter(self._waiting))
+        notices = self._waiting.pop(key)
+        notice = notices.popleft()
+        if notices:
+            self._waiting[key] = notices
+        failure = await self._attempt(notice)
+        if failure and not failure.final:
+            if key in self._retries:
+                self._give_up(key)
+            elif len(self._retries) == TOPICS_WAITING_MAX:
+                self._give_up(next(iter(self._retries)))
+            self._retries[key] = notice, trio.current_time()
+        return failure
+
+    async def _send_again(self) -> Failure | None:
+        key = next(iter(self._retries))
+        notice, since_s = self._retries.pop(key)
+        failure = await self._attempt(notice)
+        if failure and not failure.final:
+            self._retries[key] = notice, since_s
+        return failure
+
+    def _prune_retries(self) -> bool:
+        """Give up retries until the next one is still wanted. Return whether there is one."""
+        while self._retries:
+            key, (notice, since_s) = next(iter(self._retries.items()))
+            age_s = trio.current_time() - since_s
+            if age_s < RETRY_S_MIN or (age_s < RETRY_S_MAX and self._is_alive(notice)):
+                return True
+            self._give_up(key)
+        return False
+
+    def _is_alive(self, notice: Notice) -> bool:
+        try:
+            return self._node.get(notice.id) is not None
+        except StoreUnreadable:
+            return True
+
+    def _give_up(self, key: _Key) -> None:
+        del self._retries[key]
+        self._counts.waiting -= 1
+        self._counts.failed += 1
 
     async def _attempt(self, notice: Notice) -> Failure | None:
+        """Send a message, and count the result. It goes on waiting if a retry may help."""
         failure: Failure | None = Failure(f"no answer for {REQUEST_S:.0f} s")
         try:
             with trio.move_on_after(REQUEST_S):
                 failure = await self._send(notice)
-        except ssl.SSLCertVerificationError as error:
-            return Failure(f"its certificate is not trusted ({why_untrusted(error)})", final=True)
-        except (OSError, ValueError, http.client.HTTPException) as error:
-            return Failure(getattr(error, "strerror", None) or "no valid answer")
         except Exception as error:  # A bug must not end the node.
             self._node.bus.guard.note_failure(_PART, error)
-            return Failure("the node has an internal error", final=True)
+            failure = Failure("the node has an internal error", final=True)
         if failure is None:
             if self._counts.error:
                 _log.info(self._wording.recovered, **self._where)
             self._counts.sent += 1
+            self._counts.waiting -= 1
             self._counts.error = ""
-        return failure
-
-    def _failed(self, reason: str, skipped: bool) -> None:
-        self._counts.error = reason
-        if skipped:
+            return None
+        if failure.final:
             self._counts.failed += 1
-        self._warn(self._wording.failed, reason)
+            self._counts.waiting -= 1
+        self._counts.error = failure.reason
+        self._warn(self._wording.failed, failure.reason)
+        return failure
 
     def _warn(self, what: str, why: str) -> None:
         if self._logged.allows(trio.current_time(), what):

@@ -26,6 +26,7 @@ from dayfly.bridges.nats_names import (
     topic_options,
 )
 from dayfly.bridges.sink import BridgeError
+from node.http_client.tls import verifying_context
 
 # The time for connecting, and for an answer of JetStream.
 ANSWER_S: Final = 5
@@ -71,6 +72,11 @@ class _Client(Client):
 
     A system may supply nats-py 2.16, which uses TLS only if the server requires it. Later ones check this.
     """
+
+    @property
+    def ssl_context(self) -> ssl.SSLContext:
+        """A server can require TLS although the URL did not ask for it."""
+        return self.options.get("tls") or verifying_context()
 
     def _connect_command(self) -> bytes:
         is_plain = __version__.startswith("2.16.") and not self._server_info.get("tls_required")

@@ -6,23 +6,14 @@ import ssl
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import NamedTuple
-from urllib.parse import SplitResult, quote, urlsplit
+from urllib.parse import quote, urlsplit
 
 import trio
 
-from node.delivery.failure import SERVER_ERRORS, Failure, StatusTable, classify
-from node.http_client.connection import (
-    authority_of,
-    http_connection,
-    proxy_auth,
-    proxy_connection,
-    send_request,
-    url_auth,
-)
+from node.delivery.proxy import Route, proxy_for
+from node.http_client.connection import send_request, url_auth
 from node.http_client.retry_after import asked_pause_s
 from node.version import VERSION
-
-_STATUSES = StatusTable(retry={429, *SERVER_ERRORS})
 
 
 class Answer(NamedTuple):
@@ -44,12 +35,6 @@ class Answer(NamedTuple):
     def words(self) -> str:
         return f"{self.status} {http.client.responses.get(self.status, '')}".strip()
 
-    def failure(self) -> Failure | None:
-        """Return None for 2xx. Only 429 and 5xx are worth a retry."""
-        if self.is_success:
-            return None
-        return classify(self.status, _STATUSES, f"it answered {self.words}")
-
 
 class Endpoint:
     """An `http` or `https` URL. Raises ValueError if it is none.
@@ -59,10 +44,11 @@ class Endpoint:
         threads: how many requests may be open. An abandoned one counts until it ends.
         wall_ms: the clock for a `Retry-After` that is a date, if the answer has no `Date`.
         context: without one, each request reads the system's certificates.
-        proxy: an `http://` proxy for all requests. HTTPS passes it in a tunnel.
+        is_strict: a request raises UnusableProxy rather than go around a proxy of an unknown kind.
 
     Attributes:
         headers: sent with each request.
+        route: that of the latest request.
         has_connected: some request has got its connection, and so may have arrived.
     """
 
@@ -73,7 +59,7 @@ class Endpoint:
         threads: int = 4,
         wall_ms: Callable[[], int] = lambda: 0,
         context: ssl.SSLContext | None = None,
-        proxy: SplitResult | None = None,
+        is_strict: bool = False,
     ) -> None:
         parts = urlsplit(url)
         if not parts.hostname or parts.scheme not in ("http", "https"):
@@ -81,7 +67,8 @@ class Endpoint:
         _ = parts.port  # raises if it is invalid
         self._context = context
         self._url = parts
-        self._proxy = proxy
+        self._is_strict = is_strict
+        self.route = Route(parts)
         target = parts.path or "/"
         if parts.query:
             target += f"?{parts.query}"
@@ -93,9 +80,6 @@ class Endpoint:
         self.headers = {"user-agent": f"dayfly/{VERSION}"}
         if parts.username or parts.password:
             self.headers |= url_auth(parts)
-        if proxy is not None and parts.scheme == "http":
-            self._target = f"http://{authority_of(parts)}{self._target}"
-            self.headers |= proxy_auth(proxy)
 
     async def post(
         self,
@@ -117,6 +101,8 @@ class Endpoint:
         `connect_s` limits resolving, connecting and the TLS handshake together. A connection that comes about
         later stays unused, because the caller may have let somebody else send by then.
         """
+        route = self.route = Route(self._url, await proxy_for(self._url, is_strict=self._is_strict))
+        target, for_proxy = route.addressed(path or self._target)
         wall_ms = self._wall_ms()  # a node's clock cannot be read in another thread
         connecting = trio.move_on_after(connect_s)
 
@@ -125,26 +111,23 @@ class Endpoint:
             return not connecting.cancel_called
 
         def ask() -> Answer:
-            with closing(self._connection()) as connection:
+            with closing(route.connection(self._timeout_s, self._context)) as connection:
                 connection.connect()
                 if connect_s < math.inf and not trio.from_thread.run_sync(is_in_time):
                     raise TimeoutError
                 self.has_connected = True
                 if not method:
                     return Answer(http.client.NO_CONTENT, 0.0, b"")
-                send_request(connection, method, path or self._target, body, {**self.headers, **headers})
+                send_request(connection, method, target, body, {**self.headers, **for_proxy, **headers})
                 with connection.getresponse() as response:
                     start = _start_of(response, read_bytes, refusal_bytes)
-                    return Answer(response.status, asked_pause_s(response, wall_ms), start)
+                    return Answer(
+                        response.status, asked_pause_s(response, wall_ms), start, route.is_forwarded
+                    )
 
         with connecting:
             return await trio.to_thread.run_sync(ask, abandon_on_cancel=True, limiter=self._threads)
         raise TimeoutError(f"no connection within {connect_s:g} s")
-
-    def _connection(self) -> http.client.HTTPConnection:
-        if self._proxy is None:
-            return http_connection(self._url, self._timeout_s, self._context)
-        return proxy_connection(self._proxy, self._url, self._timeout_s, self._context)
 
 
 def _start_of(response: http.client.HTTPResponse, read_bytes: int, refusal_bytes: int) -> bytes:

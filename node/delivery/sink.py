@@ -1,28 +1,28 @@
 """Send one item to another system, with retries."""
 
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
 from cluster.pacing import backoff_s
 from node.delivery.failure import Failure
 
+PAUSE_S_MAX: Final = 60.0
+
 
 class Sink[Item](NamedTuple):
-    """A command, a webhook, an MQTT broker or an ntfy server.
+    """A command, a webhook or an MQTT broker.
 
     Attributes:
         send: returns None on success.
         parallel: concurrent deliveries. With 1, the order is kept.
         retries: before an item is skipped. A failure that is `unreachable` uses up none.
-        backoff: the first pause and the longest in seconds, and the factor from one to the next.
     """
 
     send: Callable[[Item], Awaitable[Failure | None]]
     parallel: int = 1
     retries: int = 3
-    backoff: tuple[float, float, float] = (1.0, 60.0, 2.0)
 
     async def deliver(
         self, item: Item, failed: Callable[[str, bool], None], stopping: trio.Event | None = None
@@ -45,7 +45,7 @@ class Sink[Item](NamedTuple):
             failed(failure.reason, skipped)
             if skipped:
                 break
-            pause_s = backoff_s(failures, *self.backoff)
+            pause_s = backoff_s(failures, 1.0, PAUSE_S_MAX)
             with trio.move_on_after(failure.pause_s or pause_s):
                 await stopping.wait()
                 return False

@@ -10,6 +10,7 @@ from hashlib import sha256
 from urllib.parse import SplitResult, unquote_to_bytes
 
 from cluster.system import tune
+from node.http_client.tls import verifying_context
 
 # How long one of a name's several addresses may be silent before the next is tried.
 ADDRESS_S = 2.0
@@ -26,6 +27,7 @@ def http_connection(
     host = url.hostname or ""
     connection: _HttpConnection
     if url.scheme.endswith("https"):
+        context = context or verifying_context()
         connection = _HttpsConnection(host, url.port or 443, timeout=timeout_s, context=context)
     else:
         connection = _HttpConnection(host, url.port or 80, timeout=timeout_s)
@@ -43,7 +45,9 @@ def proxy_connection(
     if url.scheme != "https":
         return http_connection(proxy, timeout_s)
     address = proxy.hostname or "", proxy.port or 80
-    connection = http.client.HTTPSConnection(*address, timeout=timeout_s, context=context)
+    connection = http.client.HTTPSConnection(
+        *address, timeout=timeout_s, context=context or verifying_context()
+    )
     host = (url.hostname or "").encode("idna").decode()
     connection.set_tunnel(host, url.port or 443, {"Host": authority_of(url), **proxy_auth(proxy)})
     return connection

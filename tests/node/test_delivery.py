@@ -1,25 +1,23 @@
-"""The retries that bridges and a node's channels share."""
+"""The retries of watches and bridges."""
 
 import pytest
 import trio
 
-from api.apps.channel import BACKOFF
 from node.delivery.sink import Failure, Sink
 
 
 @pytest.mark.parametrize(
-    ("settings", "failure", "times"),
+    ("failure", "times"),
     [
-        ({}, Failure("no"), [0, 1, 3, 7]),
-        ({"backoff": BACKOFF}, Failure("no"), [0, 1, 6, 31]),
-        ({}, Failure("no", pause_s=9), [0, 9, 18, 27]),
-        ({}, Failure("no", final=True), [0]),
+        (Failure("no"), [0, 1, 3, 7]),
+        (Failure("no", pause_s=9), [0, 9, 18, 27]),
+        (Failure("no", final=True), [0]),
     ],
 )
-async def test_a_sink_pauses_between_attempts_and_then_skips(settings, failure, times, autojump_clock):
+async def test_a_sink_pauses_between_attempts_and_then_skips(failure, times, autojump_clock):
     async def send(item):
         return failure
 
     told = []
-    assert await Sink(send, **settings).deliver("x", lambda _, skip: told.append((trio.current_time(), skip)))
+    assert await Sink(send).deliver("x", lambda _, skip: told.append((trio.current_time(), skip)))
     assert told == [(time, time == times[-1]) for time in times]

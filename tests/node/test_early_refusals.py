@@ -12,6 +12,7 @@ from api.http.tls import server_context
 from dayfly.client import Client, NodeRefused
 from node.apps.files.targets import web
 from node.delivery.endpoint import Endpoint
+from node.delivery.proxy import Route
 from tests import processes
 from tests.api.nodes import lone_node
 from tests.dayfly.commands import dayfly
@@ -66,7 +67,7 @@ def test_the_client_gets_the_refusal(scheme):
 @pytest.mark.also_https
 def test_a_target_gets_the_refusal(scheme):
     with refusing(scheme) as url, pytest.raises(NodeRefused) as refused:
-        web._ask(urlsplit(url), "POST", "/", [bytes(BODY_BYTES)], {})
+        web._ask(Route(urlsplit(url)), 30, "POST", "/", [bytes(BODY_BYTES)], {})
     assert refused.value.status == 413
 
 

@@ -13,6 +13,8 @@ from functools import partial
 from itertools import chain
 from urllib.parse import SplitResult
 
+import trio
+
 from cluster.system import tune
 from node.apps.files.targets.outgoing import (
     TARGET_SILENCE_S,
@@ -22,10 +24,10 @@ from node.apps.files.targets.outgoing import (
     UploadBroken,
 )
 from node.delivery.failure import SERVER_ERRORS, Failure, StatusTable, classify
-from node.http_client.connection import http_connection, send_request, url_auth
+from node.delivery.proxy import Route, proxy_for
+from node.http_client.connection import send_request, url_auth
 from node.http_client.errors import NodeRefused, NodeUnreachable
 from node.http_client.tus import TusUpload
-from node.http_client.untrusted import why_untrusted
 from node.version import VERSION
 from validator.manifest import FILE_BYTES_MAX
 
@@ -44,24 +46,29 @@ _UNSENT_BYTES_MAX = 256 * 1024
 
 
 def send_to_server(url: SplitResult, outgoing: OutgoingFile | ArrivingFile) -> None:
-    """Upload a file, and retry where that cannot store it twice. Raises Failure."""
+    """Upload a file, and retry where that cannot store it twice. Raises Failure.
+
+    Call it in a thread of trio.
+    """
     path = url.path or "/"
     if url.query:
         path += f"?{url.query}"
     resumes = url.scheme.startswith("tus+")
+    url = url._replace(scheme=url.scheme.removeprefix("tus+"))
+    route = Route(url, trio.from_thread.run(proxy_for, url))
     if isinstance(outgoing, ArrivingFile):
-        ask = partial(_ask, url, TARGET_SILENCE_S)
+        ask = partial(_ask, route, TARGET_SILENCE_S)
         tus = TusUpload(ask, FILE_BYTES_MAX)
         by_tus = partial(_stream_rest, tus, path, outgoing)
     else:
-        ask = partial(_ask, url, outgoing.answer_s)
+        ask = partial(_ask, route, outgoing.answer_s)
         tus = TusUpload(ask, outgoing.manifest.size)
         by_tus = partial(_send_rest, tus, path, outgoing)
     attempt = by_tus if resumes else partial(_send_form, ask, path, outgoing)
     pauses_s = iter(_PAUSES_S)
     furthest = 0
     previous: Failure | None = None
-    while failure := _failure(attempt, resumes):
+    while failure := _failure(attempt, resumes, route):
         if previous and isinstance(failure, NotStreamable):
             raise previous
         previous = failure
@@ -87,13 +94,13 @@ def _host(netloc: str) -> str:
     return re.sub(r"^.*@|:(80|443)$", "", netloc).lower()
 
 
-def _failure(attempt: Callable[[], None], resumes: bool) -> Failure | None:
+def _failure(attempt: Callable[[], None], resumes: bool, route: Route) -> Failure | None:
     try:
         attempt()
     except NodeRefused as refused:
         words = f"{refused.status} {http.client.responses.get(refused.status, '')}".strip()
         table = _TUS_STATUSES if resumes else _FORM_STATUSES
-        return classify(refused.status, table, f"the target answered {words}")
+        return classify(refused.status, table, f"{route.answerer('the target')} answered {words}")
     except NodeUnreachable as error:
         return Failure(str(error), unreachable=True, status=502)
     except Failure as error:
@@ -154,7 +161,7 @@ def _send_rest(tus: TusUpload, path: str, outgoing: OutgoingFile) -> None:
 
 
 def _ask(
-    url: SplitResult,
+    route: Route,
     answer_s: float,
     method: str,
     path: str,
@@ -162,16 +169,17 @@ def _ask(
     headers: Mapping[str, str],
 ) -> Message:
     """Send one request, and return the response headers. Redirects are not followed."""
-    headers = {**headers, "user-agent": f"dayfly-target/{VERSION}"}
-    if url.username is not None:
-        headers |= url_auth(url)
+    target, for_proxy = route.addressed(path)
+    headers = {**headers, **for_proxy, "user-agent": f"dayfly-target/{VERSION}"}
+    if route.url.username is not None:
+        headers |= url_auth(route.url)
     connected = sent = False
     try:
-        with closing(http_connection(url, TARGET_SILENCE_S)) as connection:
+        with closing(route.connection(TARGET_SILENCE_S)) as connection:
             connection.connect()
             connected = True
             tune(connection.sock, socket.IPPROTO_TCP, "TCP_NOTSENT_LOWAT", _UNSENT_BYTES_MAX)
-            sent = send_request(connection, method, path, body, headers)
+            sent = send_request(connection, method, target, body, headers)
             if sent:
                 connection.sock.settimeout(answer_s)
             response = connection.getresponse()
@@ -179,14 +187,15 @@ def _ask(
     except TimeoutError:
         what = "did not answer" if sent or not connected else "took nothing"
         silence_s = answer_s if sent else TARGET_SILENCE_S
-        raise Failure(f"the target {what} for {silence_s:.0f} s", final=True, status=504) from None
+        who = "the target or the proxy" if route.proxy else "the target"
+        raise Failure(f"{who} {what} for {silence_s:.0f} s", final=True, status=504) from None
     except ssl.SSLCertVerificationError as error:
         raise Failure(
-            f"the certificate is not trusted ({why_untrusted(error)})", final=True, status=502
+            f"the certificate is not trusted ({error.verify_message})", final=True, status=502
         ) from None
     except (OSError, ValueError, http.client.HTTPException) as error:
         what = "the connection broke" if connected else "cannot connect"
-        why = getattr(error, "strerror", None) or "there was no valid answer"
+        why = route.cause_of(error) if isinstance(error, OSError) else "there was no valid answer"
         may_be_stored = sent and method == "POST"
         raise Failure(f"{what} ({why})", final=may_be_stored, status=502) from None
     if not 200 <= response.status < 300:

@@ -61,19 +61,28 @@ def test_a_failure_is_repeated_and_shown(tmp_path):
     token = tmp_path / "token"
     token.touch(0o600)
     token.write_text("tk_hidden\n")
-    with hook(503, 401) as (url, requests):
+    with hook(503, *[401] * 1000) as (url, requests):
         options = ("--ntfy-upstream", url.rpartition("/")[0], "--ntfy-upstream-token", f"file:{token}")
         with lone_node("--public-url", PHONE, *options) as node:
             id = node.ask("POST", "/alerts", "secret").json()["id"]
-            wait_until(lambda: counts(node)["failed"] == 1, "it gave up")
-            sent = [(head["x-poll-id"], head["authorization"], body) for head, body in requests]
-            assert sent == [(id, "Bearer tk_hidden", b"")] * 2
-            assert b'dayfly_upstream_requests_total{result="failed"} 1' in node.ask("GET", "/metrics").body
+            wait_until(lambda: len(requests) >= 3, "it was repeated twice")
+            sent = [(head["x-poll-id"], head["authorization"], body) for head, body in requests[:3]]
+            assert sent == [(id, "Bearer tk_hidden", b"")] * 3
             assert "wakes no iPhones: it answered 401" in dayfly("doctor", "--node", node.url)
             node.wait_logged("cannot wake iPhones")
             assert "tk_hidden" not in node.log.read_text() + str(node.get("/v1/node"))
-            node.ask("POST", "/alerts", "secret")  # any web server can answer 200
-            wait_until(lambda: "not as an ntfy server" in counts(node)["error"], "it saw through the 200")
+            node.ask("POST", "/alerts", "secret")
+            wait_until(lambda: counts(node)["failed"] == 1, "the newer request has replaced it")
+            assert b'dayfly_upstream_requests_total{result="failed"} 1' in node.ask("GET", "/metrics").body
+
+
+def test_any_web_server_can_answer_200():
+    with (
+        hook() as (url, _),
+        lone_node("--public-url", PHONE, "--ntfy-upstream", url.rpartition("/")[0]) as node,
+    ):
+        node.ask("POST", "/alerts", "secret")
+        wait_until(lambda: "not as an ntfy server" in counts(node)["error"], "it saw through the 200")
 
 
 def test_a_silent_upstream_holds_up_no_post_and_the_queue_is_bounded():
