@@ -72,6 +72,7 @@ class StoreReader:
         bytes_max: int | None = READ_BYTES,
         disk_prefixes: tuple[str, ...] | None = None,
         names: Collection[str] = (),
+        with_tombstones: bool = True,
     ) -> list[tuple[int, Record]]:
         """Return a slice of the records that `Candidates` describes.
 
@@ -79,10 +80,18 @@ class StoreReader:
             disk_prefixes: read from the disk only records whose id or name may have one of them, so none for
                 (). Records in memory come all the same. It excludes `backwards`, `prefixes` or `kinds`.
             names: a further condition, if any are given: the record belongs to one, or is a tombstone.
+            with_tombstones: if false, a read with `names` does not go through the tombstones.
         """
         if names and isinstance(self._store, MemoryStore):
             return self._store.candidates_by_name(
-                names, seq, wall_ms, count_max, backwards=backwards, floor_ms=floor_ms, bytes_max=bytes_max
+                names,
+                seq,
+                wall_ms,
+                count_max,
+                backwards=backwards,
+                floor_ms=floor_ms,
+                bytes_max=bytes_max,
+                with_tombstones=with_tombstones,
             )
         if self._journal:
             return self._journal.candidates(
@@ -104,18 +113,7 @@ class StoreReader:
         self, names: Collection[str], seq: int, wall_ms: int, count_max: int
     ) -> list[tuple[int, Record]]:
         """Return a slice like `candidates` with `names`, but do not go through all tombstones."""
-        if not (names and isinstance(self._store, MemoryStore)):
-            return self.candidates(seq, wall_ms, count_max)
-        return self._store.candidates_by_name(
-            names,
-            seq,
-            wall_ms,
-            count_max,
-            backwards=False,
-            floor_ms=0,
-            bytes_max=READ_BYTES,
-            with_nameless=False,
-        )
+        return self.candidates(seq, wall_ms, count_max, names=names, with_tombstones=False)
 
     def by_seqs(
         self, seqs: Sequence[int], wall_ms: int, bytes_max: int | None = READ_BYTES

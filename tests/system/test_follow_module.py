@@ -211,7 +211,7 @@ def test_a_token_needs_only_the_names_of_current_values(tmp_path):
             return javascript(FIRST_EVENT, MODULE, node.url, json.dumps({"token": "lamp", **options}))
 
         assert first(names="home/lamp") == first(names="home/lamp", prefix="home/") == "caught-up"
-        assert "to follow 'home/door'" in first(names="home/door", prefix="home/lamp")
+        assert "may not read 'home/door'" in first(names="home/door", prefix="home/lamp")
 
 
 def test_a_feed_without_room_for_its_names_says_so():
