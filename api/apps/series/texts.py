@@ -35,8 +35,7 @@ async def put_text(node: Node, name: str, posted: PostedRecord, wait: Wait | Non
     if _replaces_file(node, name, value, is_version=is_version):
         fix = "send a new version of the file, retract it first, or use another name"
         raise Problem("id-conflict", f"{name[:80]!r} is a file, which a text does not replace; {fix}")
-    plan = node.plans.get(name)
-    if keeps_plan and plan is not None and not plan.expects:
+    if keeps_plan and (plan := node.plans.get(name)) is not None and not plan.expects:
         fix = "to cancel it with this value, leave out `keep_plan`"
         raise Problem("is-waiting", f"this name has a scheduled message; {NOTHING_STORED}; {fix}")
     if is_version and posted.id is None and _takes_name_as_id(node, name, posted):
