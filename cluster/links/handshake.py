@@ -49,6 +49,15 @@ INVITE_SUFFIX = ".invite"
 _INVITE_NAME = re.compile(rb"\x00\x17([0-9a-f]{16})" + re.escape(INVITE_SUFFIX.encode()))
 
 
+def no_handshake(waited_s: float) -> str:
+    """Return the reason for a connection that stays silent.
+
+    With its post-quantum key share, the first message of TLS fills a packet. So it is lost on a path that
+    drops large packets and sends no ICMP, although the connect has worked.
+    """
+    return f"no handshake within {waited_s:.0f} s; that node may be frozen, or the MTU too high for the path"
+
+
 class Refused(Exception):
     """A failed handshake. `theirs`, `node_id`, `wall_ms` and `claim` describe the peer, if known.
 
@@ -134,7 +143,7 @@ async def shake_hands(
             refused.code, refused.reason, theirs, refused.node_id, refused.wall_ms, refused.claim
         ) from None
     except trio.TooSlowError:
-        raise Refused("failed", f"no handshake within {HANDSHAKE_TIMEOUT_S:.0f} s", theirs) from None
+        raise Refused("failed", no_handshake(HANDSHAKE_TIMEOUT_S), theirs) from None
     except TlsError as error:
         wall_ms = None
         claim = None

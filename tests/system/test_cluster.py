@@ -10,6 +10,7 @@ from functools import partial
 
 import pytest
 
+from cluster.links.handshake import no_handshake
 from tests.processes import NodeProcess, cluster, free_port, wait_until
 from tests.vectors import MD5_TWINS
 from validator import sign
@@ -127,7 +128,7 @@ def test_a_node_whose_join_address_never_answers_is_ready_after_a_time_limit() -
         node = c.add("--join", address, "--join-timeout", "6s", multicast=False).wait_ready()
 
         assert time.monotonic() - began_s >= 6
-        assert unanswered(node) == {address: "no handshake within 3 s"}
+        assert unanswered(node) == {address: no_handshake(3)}
 
 
 @pytest.mark.heavy

@@ -69,6 +69,8 @@ class Probe:
     error: str = ""
 
 
+_MTU_FIX = "if the path drops large packets, lower the MTU (try 1280) or clamp the MSS on the router or VPN"
+
 _SILENCE_FIXES = {
     START_ADVICE: "start a node with `dayfly up`, or give its address with --http",
     TIMEOUT_ADVICE: "check the network and the load of its machine; if the node is frozen, restart it",
@@ -335,6 +337,7 @@ def _peers(facts: Facts, node: NodeState) -> Iterator[Finding]:
     known = facts.responses.peers
     linked = _linked(facts.responses)
     fault: Level = "warning" if linked else "bad"
+    connecting = {probe.address for probes in facts.joins.values() for probe in probes if not probe.error}
     if linked:
         yield Finding("peers", "good", _reached([p.name for p in linked], known))
     elif node.isolated:
@@ -368,6 +371,10 @@ def _peers(facts: Facts, node: NodeState) -> Iterator[Finding]:
             elif peer.member:
                 level = "warning"
             yield Finding("peer", level, peer.departure, fix)
+        elif peer.state == "lost" and peer.address in connecting:
+            yield Finding(
+                "peer", fault, peer.departure, f"restart the node there if it is frozen; {_MTU_FIX}"
+            )
         elif peer.state == "lost":
             yield Finding(
                 "peer", fault, peer.departure, "start the node there, or allow this port in its firewall"
@@ -375,10 +382,7 @@ def _peers(facts: Facts, node: NodeState) -> Iterator[Finding]:
         # Only a mesh keeps its links. A larger cluster replaces them on purpose, so drops are normal there.
         if peer.drops >= DROPS_WARN and peer.state != "stopped" and node.tier == "mesh":
             found = f"the link to {peer.name} has ended {peer.drops} times in the last 10 minutes"
-            fix = (
-                "the log has each reason; the network may be interrupted or overloaded; if it drops large"
-                " packets, lower the MTU (try 1280) or clamp the MSS on the router or VPN"
-            )
+            fix = f"the log has each reason; the network may be interrupted or overloaded; {_MTU_FIX}"
             yield Finding("link", "warning", found, fix)
     if heard := facts.responses.heard_in_vain:
         port = node.peer.rpartition(":")[2]

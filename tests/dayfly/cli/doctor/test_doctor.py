@@ -1,6 +1,7 @@
 """`dayfly doctor` with nodes that are healthy, refused by others, full or missing. Each problem has a fix."""
 
 import contextlib
+import socket
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
@@ -63,6 +64,17 @@ def level(result: Result) -> dict[str, set[str]]:
 
 
 # --- real nodes -----------------------------------------------------------------------------------------
+
+
+@pytest.mark.heavy
+def test_an_address_that_connects_and_gives_no_handshake_may_be_frozen_or_behind_a_small_mtu() -> None:
+    with cluster() as c, socket.create_server(("127.0.0.1", 0)) as silent:
+        node = c.add("--join", f"127.0.0.1:{silent.getsockname()[1]}", multicast=False)
+        node.wait_logged("may be frozen, or the MTU")
+        (peer,) = [line for line in doctor(node).lines if line["check"] == "peer"]
+    assert "no handshake" in peer["found"]
+    assert all(cause in peer[part] for cause in ("frozen", "MTU") for part in ("found", "fix"))
+    assert "firewall" not in peer["fix"]
 
 
 @pytest.mark.heavy
