@@ -142,6 +142,9 @@ class RegistryHost(DrivenHost):
     async def save_registry(self, timeout_s):
         self.save()
 
+    async def save_debts(self, timeout_s):
+        pass  # The simulated disk does not keep them.
+
     async def save_member_id(self, id):
         return True  # The simulated disk gets the id together with the registry.
 

@@ -55,6 +55,9 @@ class Runtime(Protocol):
     async def save_registry(self, timeout_s: float) -> None:
         """Wait until the registry is on the disk, but no longer than the timeout."""
 
+    async def save_debts(self, timeout_s: float) -> None:
+        """Wait until `Forwarder.debts` are on the disk, if there is one, but no longer than the timeout."""
+
     async def save_member_id(self, id: str) -> bool:
         """Write this machine's new id to the disk, and return whether that has worked."""
 

@@ -15,6 +15,7 @@ from node.apps.alerts.notify.current_states import CurrentStates
 from node.apps.alerts.notify.daily_limit import DailyLimit
 from node.apps.alerts.notify.jobs import Job
 from node.apps.alerts.notify.last_sent import forget_removed_rules
+from node.apps.alerts.notify.late_recipients import Debt
 from node.apps.alerts.notify.reasons import Reason
 from node.apps.alerts.notify.rule import DEFAULT_PREFIX, RULE, Rule
 from node.apps.alerts.notify.sender import RuleSender
@@ -39,17 +40,24 @@ class Forwarder:
     Args:
         url_error: says why this node cannot send to a URL, or returns "".
         expired: the last records that expired while this node was off.
+        debts: those of the last run.
 
     Attributes:
         senders: by the key of the rule.
         is_stopping: set it to have no further jobs.
+        saved_debts: the `debts` that are on the disk. Whoever saves them sets this.
     """
 
     def __init__(
-        self, context: NodeContext, url_error: Callable[[str], str], expired: Sequence[Record] = ()
+        self,
+        context: NodeContext,
+        url_error: Callable[[str], str],
+        expired: Sequence[Record],
+        debts: dict[str, Debt],
     ) -> None:
         self.senders: dict[str, RuleSender] = {}
         self.is_stopping = False
+        self.saved_debts = debts
         self.context = context
         self.states = CurrentStates(context)
         self._expired = expired
@@ -60,7 +68,13 @@ class Forwarder:
 
     @property
     def is_busy(self) -> bool:
-        return any(sender.is_busy for sender in self.senders.values())
+        return any(sender.is_busy or sender.is_retrying for sender in self.senders.values())
+
+    def debts(self) -> dict[str, Debt]:
+        """Return what this node owes to late recipients, by the key of the rule."""
+        return {
+            key: each.late_recipients.debt() for key, each in self.senders.items() if each.late_recipients
+        }
 
     def follow(self, *, has_key: bool) -> None:
         """Add and remove senders after the registry has changed.
@@ -76,6 +90,8 @@ class Forwarder:
                 rule = read_value(entry, Rule)
                 if rule is not None:
                     senders[key] = RuleSender(key, rule, self.context, self.states, self._url_error(rule.url))
+                    if debt := self.saved_debts.get(key):
+                        senders[key].late_recipients.restore(debt)
         self.senders = senders
         if not senders:
             self._expired = ()

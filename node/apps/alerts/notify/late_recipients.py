@@ -1,7 +1,7 @@
 """The messages that some recipients of a URL have taken, and others still lack after a temporary error.
 
 For the log such a message is sent. The node that sent it tries again, even after it has ceased to be the
-sender. It keeps all this in memory only.
+sender. With a data directory, its `Debt` outlasts a restart.
 
 Invariants:
 
@@ -15,21 +15,44 @@ Only items are kept, and no texts. The rate limit has counted each message, and 
 
 from collections.abc import Container, Sequence
 from dataclasses import dataclass
+from itertools import starmap
 from math import inf
 from typing import NamedTuple
 
+from msgspec import Struct
+
 from cluster.protocol.engine_io import Now
+from cluster.protocol.messages import WireRecord
 from node.apps.alerts.notify.backlog import Backlog, Item, SeriesKey
 from node.apps.alerts.notify.retry import RETRY_AFTER_S_MAX
 from node.delivery.failure import Failure, Recipients, retry_pause_s
+from validator import Record
 
 
 @dataclass(slots=True)
 class _Owed:
-    """One message, and who lacks it."""
+    """One message, who lacks it, and the id that this node had when it sent it."""
 
     items: Sequence[Item]
     lacking: set[str]
+    node: str
+
+
+class _SavedMessage(Struct):
+    """Only a correction comes with its record, because no store has that."""
+
+    items: list[tuple[Item, WireRecord | None]]
+    lacking: set[str]
+    node: str
+
+
+class Debt(Struct):
+    """What outlasts a restart. It is stored, so its fields and those of `Item` keep their names and order."""
+
+    messages: list[_SavedMessage]
+    known: set[str]
+    error: str
+    loss: str
 
 
 class _Backoff(NamedTuple):
@@ -69,7 +92,23 @@ class LateRecipients:
         """Why a recipient lacks a message, or ""."""
         return self._loss or (self._error if self._queue else "")
 
-    def add(self, items: Sequence[Item], skipped: frozenset[str], failure: Failure | None, now: Now) -> None:
+    def debt(self) -> Debt:
+        messages = [
+            _SavedMessage([*map(_saved, owed.items)], {*owed.lacking}, owed.node) for owed in self._queue
+        ]
+        return Debt(messages, {*self._known}, self._error, self._loss)
+
+    def restore(self, debt: Debt) -> None:
+        """Take over the debt of the last run. Each late recipient is then due at once."""
+        self._queue = [
+            _Owed([*starmap(_restored, each.items)], {*each.lacking}, each.node) for each in debt.messages
+        ]
+        self._known, self._error, self._loss = {*debt.known}, debt.error, debt.loss
+        self._follow_queue()
+
+    def add(
+        self, items: Sequence[Item], skipped: frozenset[str], failure: Failure | None, node: str, now: Now
+    ) -> None:
         """Note a new message that has left out the `skipped`, and that some recipient has taken.
 
         Late recipients are tried at once, or one that is well again could wait ten minutes for a new alarm.
@@ -82,7 +121,7 @@ class LateRecipients:
         if failure:
             self._note(failure, late, now)
         if skipped or late:
-            self._queue.append(_Owed(items, {*skipped, *late}))
+            self._queue.append(_Owed(items, {*skipped, *late}, node))
             self._follow_queue()
 
     def wait_s(self, now: Now) -> float:
@@ -116,8 +155,11 @@ class LateRecipients:
         self._follow_queue()
         return bool(result.served)
 
-    def drop_overtaken(self, names: Container[str], sent_ms: int) -> None:
+    def drop_overtaken(self, names: Container[str], node: str, sent_ms: int) -> None:
         """Drop what is older than the message that another node has sent about these checks and machines."""
+        # After a power cut, a peer may return the entries that this node wrote under its earlier id.
+        if any(owed.node == node for owed in self._queue):
+            return
         for owed in self._queue:
             owed.items = [
                 item
@@ -158,3 +200,16 @@ class LateRecipients:
         self._queue = [owed for owed in self._queue if owed.items and owed.lacking]
         late = {name for owed in self._queue for name in owed.lacking}
         self._backoffs = {name: self._backoffs.get(name, _Backoff()) for name in late}
+
+
+def _saved(item: Item) -> tuple[Item, WireRecord | None]:
+    bare, r = item._replace(notice=None), item.notice
+    if r is None or not item.is_correction:
+        return bare, None
+    return bare, WireRecord(r.id, r.raw, r.signature, r.time_stamp, r.label)
+
+
+def _restored(item: Item, r: WireRecord | None) -> Item:
+    if r is None:
+        return item
+    return item._replace(notice=Record.of(r.id, r.raw, r.signature, r.time_stamp, r.label))

@@ -2,6 +2,7 @@
 
 import email
 import email.policy
+import signal
 from collections import Counter, defaultdict
 
 import pytest
@@ -11,8 +12,10 @@ from aiosmtpd.controller import Controller
 from cluster.keys.cluster_key import ClusterKey
 from node.apps.alerts.checks.entries import StoredCheck
 from node.apps.alerts.notify.rule import Rule
+from storage.data_dir import LATE_NAME, replace_file
 from tests.api.live import make_node
-from tests.processes import free_port
+from tests.dayfly.commands import dayfly
+from tests.processes import cluster, free_port, wait_until
 from tests.sim.lasting.cluster import DAY_S, every
 
 
@@ -86,3 +89,43 @@ async def test_a_greylisted_recipient_gets_an_alarm_and_then_its_recovery(boxes,
     assert boxes.tries["old"] == (2 if missed else 0)
     assert status.state == "up"
     assert status.missed.endswith(missed) if missed else not status.missed
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.parametrize("peers", [0, 1])
+def test_a_greylisted_recipient_gets_its_alerts_after_the_sender_restarts(boxes, tmp_path, stop, peers):
+    def restart():
+        node.signal(stop)
+        node.process.wait()
+        node.start().wait_ready()
+
+    def listed():
+        return dayfly("notify", "list", "--node", node.url).lines[0]
+
+    def is_missed():
+        return "Greylisted" in listed()["recipient_error"]
+
+    replace_file(tmp_path / "cluster.key", ClusterKey(b"k" * 32).line.encode())
+    with cluster("--key-file", str(tmp_path / "cluster.key")) as c:
+        node = c.add("--data-dir", str(tmp_path / "data")).wait_ready()
+        boxes.greylisted = set()
+        url = f"{boxes.url}&to=ann@example.org,bob@example.org"
+        assert dayfly("notify", "add", "mail", url, "--node", node.url).code == 0
+        c.start(peers)
+        boxes.got.clear()
+        boxes.greylisted = {"bob"}
+        assert node.ask("POST", "/alerts?wait=all", "first").status == 200
+        wait_until(is_missed, "the first alert lacks a recipient")
+        assert node.ask("POST", "/alerts?wait=all", "second").status == 200
+        wait_until(lambda: len(boxes.got["ann"]) == 2, "the second alert has arrived")
+        wait_until(lambda: not listed()["waiting"], "it counts as sent")
+        node.post("This commit includes the note that it was sent.")
+        restart()
+        boxes.greylisted = set()
+        wait_until(lambda: len(boxes.got["bob"]) == 2 and not is_missed(), "the late recipient has both")
+        wait_until(lambda: b"bob" not in (tmp_path / "data" / LATE_NAME).read_bytes(), "nothing is owed")
+        restart()
+        assert node.ask("POST", "/alerts", "third").status == 200
+        wait_until(lambda: "third" in boxes.got["bob"], "a new alert has arrived")
+    assert boxes.got["ann"] == boxes.got["bob"] == ["first", "second", "third"]
