@@ -150,7 +150,7 @@ async def _run(node: Node, host: Host) -> float:
     control = host.make_control(node)
     started = trio.Event()
     if host.owns_process and node.data_dir is None and isinstance(node.store, MemoryStore):
-        node.add(MemoryGuard(node.store, node.bus))
+        node.add(MemoryGuard(node.store, node.bus, node.forwarder.child_bytes))
     has_given_up = False
     async with trio.open_nursery() as nursery:
         http_stopped = await start_listeners(nursery, node, started, host.stopping, control)

@@ -6,6 +6,7 @@ import pytest
 from dayfly.cli.doctor.contents import content_findings
 from dayfly.cli.doctor.node_state import NodeState
 from node.apps.alerts.members.alarm_parts import MACHINES
+from node.apps.alerts.notify.rule import Rule
 from node.replication.capacity import CAPPED_FIX
 from storage import has_room_for_alarm
 from tests.routines.site import routine
@@ -102,3 +103,28 @@ async def test_the_limit_sinks_only_if_the_next_records_take_further_memory(site
         site.memory.set_used(used)
         assert least <= await flood(pi) <= most
         await site.hears(FULL)
+
+
+@pytest.mark.parametrize(
+    ("is_cgroup", "used", "is_refused"),
+    [(True, 193, True), pytest.param(True, 170, False, id="the manual's recipe"), (False, 193, False)],
+)
+@routine
+async def test_a_cgroup_keeps_room_for_apprise_while_a_destination_needs_it(
+    site, is_cgroup, used, is_refused
+):
+    if is_cgroup:
+        site.memory.set_limit(256)
+        site.memory.set_used(used)
+    else:
+        site.memory.set_machine(256, used, 50)
+    pi = await site.start("pi", data_dir=None, down_after="off")
+    assert await flood(pi, 20) == 20
+    rule = Rule("mail", "mailto://127.0.0.1:1?from=pi@example.org", pi.node.wall_ms(), prefixes=("never/",))
+    registry = pi.node.cluster.registry
+    registry.write([registry.table.edit("rule/mail", rule, pi.node.wall_ms())])
+    assert (await flood(pi, 40) < 40) is is_refused
+    assert (await pi.ask("DELETE", "/v1/notify/mail")).status == 200
+    await site.wait(10)
+    assert await flood(pi, 20) == 20
+    await site.hears(*([SHORT] if used > 192 else []))

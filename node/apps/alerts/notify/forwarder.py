@@ -19,6 +19,7 @@ from node.apps.alerts.notify.late_recipients import Debt
 from node.apps.alerts.notify.reasons import Reason
 from node.apps.alerts.notify.rule import DEFAULT_PREFIX, RULE, Rule
 from node.apps.alerts.notify.sender import RuleSender
+from node.apps.alerts.notify.turns import PROCESS_BYTES
 from node.apps.alerts.plans import firing
 from validator import FUTURE_MS_MAX, Record
 from validator.series import NOTIFY_PREFIX
@@ -69,6 +70,11 @@ class Forwarder:
     @property
     def is_busy(self) -> bool:
         return any(sender.is_busy or sender.is_retrying for sender in self.senders.values())
+
+    def child_bytes(self) -> int:
+        """Return the memory for one process of Apprise if this node may have to start one, and else 0."""
+        is_needed = any(each.rule.needs_apprise and not each.cannot_send for each in self.senders.values())
+        return PROCESS_BYTES if is_needed else 0
 
     def debts(self) -> dict[str, Debt]:
         """Return what this node owes to late recipients, by the key of the rule."""
