@@ -30,4 +30,4 @@ def test_it_finds_names_tags_and_words_across_punctuation(node):
 def test_the_plain_search_finds_none_of_these(node):
     for phrase in ("find/door", "db7", "order 4711"):
         assert ids(node, search=phrase) == [], phrase
-    assert ids(node, search="open", prefix="find/door") == []
+    assert ids(node, search="open", prefix="find/door") == ["find/x1"]  # A prefix also selects names.
