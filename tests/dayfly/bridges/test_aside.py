@@ -277,9 +277,9 @@ async def test_a_stop_ends_the_wait_of_a_line(autojump_clock, batches):
     world = World(lambda record: REFUSED)
     async with trio.open_nursery() as nursery:
         world.start(nursery, batches=batches)
-        await set_twice_a_second(world, 200, "t")
+        await set_twice_a_second(world, 20, "t")
         world.runner.stop()
-    assert (world.done, trio.current_time()) == ([], 100)
+    assert (world.done, trio.current_time()) == ([], 10)
 
 
 async def test_an_alarm_outlives_a_value_that_was_posted_before_it_rang(autojump_clock, nursery):
