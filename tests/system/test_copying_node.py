@@ -61,7 +61,7 @@ def test_what_the_copy_cannot_falsify_is_served(pair):
     assert node.get(f"/v1/records?before={page['next']}&limit=1")["records"][0]["raw"] == "second"
     assert node.ask("GET", f"/alerts/raw?poll=1&since={id}").body == b"second\n"
     assert node.get("/v1/records/own")["raw"] == "text"
-    assert node.ask("GET", "/v1/files/held.txt").body == b"bytes"
+    assert node.ask("GET", "/v1/files/held.txt?exact=1").body == b"bytes"
     assert [node.ask("GET", f"/v1/records/none{query}").status for query in ("", "?partial=1")] == [503, 404]
 
 
