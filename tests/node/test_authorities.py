@@ -99,6 +99,14 @@ async def test_over_https(case, sender):
 
 
 @pytest.mark.usefixtures("trusted")
+async def test_apprise_with_an_https_proxy(case, monkeypatch):
+    """This proxy knows no CONNECT, so its 501 shows that the handshake has worked."""
+    with web_server(case.tls()) as proxy:
+        monkeypatch.setenv("HTTPS_PROXY", f"https://127.0.0.1:{proxy.server_port}")
+        assert (case.refusal or "501") in await apprise(f"https://127.0.0.1:{free_port()}")
+
+
+@pytest.mark.usefixtures("trusted")
 @pytest.mark.parametrize("mode", ["starttls", "ssl"])
 def test_mail(case, mode):
     port = free_port()

@@ -14,7 +14,7 @@ from node.settings.config import load
 from node.settings.sources import gather
 from storage import StoreLimits, open_store
 from tests.node.admissions import T0, TTL_MS
-from tests.programs import hook
+from tests.node.senders import web_server
 from validator.ed25519 import public_of
 from validator.signing_keys import PUBLISHER, Key
 
@@ -70,15 +70,16 @@ async def test_a_message_that_all_nodes_fire_wakes_a_phone_once(tmp_path, no_min
     monkeypatch.setattr("cluster.engine.readiness.ALONE_GRACE_S", 0.05)
     if wakers > 1:  # a stall that is longer than a turn lets two nodes claim at once
         monkeypatch.setattr("api.apps.channel.TURN_S", 2.0)
-    with hook() as (url, requests):
-        settings = {"ntfy_upstream": url.rpartition("/")[0], "public_url": "https://phone.example"}
+    with web_server() as server:
+        url = f"http://127.0.0.1:{server.server_port}"
+        settings = {"ntfy_upstream": url, "public_url": "https://phone.example"}
         async with (
             running(Node(config(tmp_path, **settings))) as a,
             running(Node(config(tmp_path, join=a.peer_address, **settings))) as b,
             running(Node(config(tmp_path, join=a.peer_address, **settings))) as c,
             trio.open_nursery() as nursery,
         ):
-            assert url.startswith(a.config.ntfy_upstream + "/secret")
+            assert a.config.ntfy_upstream == url
             nodes, stopped = (a, b, c), trio.Event()
             upstreams = [Upstream(node, lambda path: True) for node in nodes[:wakers]]
             for upstream in upstreams:
@@ -92,7 +93,7 @@ async def test_a_message_that_all_nodes_fire_wakes_a_phone_once(tmp_path, no_min
                 node.admission.store_own(plan.id, plan.raw, plan.label, plan.planned, node.wall_ms())
             await until(lambda: a.get(plan.id) and not any(each.statistics.waiting for each in upstreams))
             stopped.set()
-        assert len(requests) == 1
+        assert len(server.requests) == 1
 
 
 async def test_peers_are_saved_at_the_first_link(tmp_path):
