@@ -1,6 +1,7 @@
-"""Records of every kind that a name can have, and near misses."""
+"""Records of every kind that a name can have, and near misses; and how to list them."""
 
 from hashlib import md5
+from urllib.parse import urlencode
 
 from cluster.protocol.messages import WireRecord
 from validator.label import join_label
@@ -47,3 +48,20 @@ def admit(node, records):
         [WireRecord(id, "x", signature, node.wall_ms(), label) for id, label in labels.items()], "peer"
     )
     assert len(node) == before + len(records)
+
+
+def query(**parameters):
+    return f"?{urlencode(parameters, doseq=True)}"
+
+
+async def paged(it, token, direction, cursor, **parameters):
+    records = []
+    while True:
+        page = await it.get_json(token, f"/v1/records{query(**parameters, **{direction: cursor})}")
+        records, cursor = records + page["records"], page["next"]
+        if not page["more"]:
+            return records
+
+
+def ids(records):
+    return [record["id"] for record in records]

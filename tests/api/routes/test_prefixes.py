@@ -12,7 +12,7 @@ from cluster.protocol.messages import WireRecord
 from dayfly.client.signing import KeyFileSigner
 from node.settings.signing_keys import new_keys
 from tests.api.access.sites import bearer, ready, site  # noqa: F401 - a fixture
-from tests.api.routes.test_names import ids, paged, query
+from tests.api.routes.named_records import ids, paged, query
 from tests.contracts.stores import LIMITS, STORES, TTL_MS
 from validator.label import join_label
 from validator.series import value_id
