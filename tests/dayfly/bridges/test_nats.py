@@ -233,7 +233,8 @@ def closed_node(folder):
     folder.mkdir()
     key = str(folder / "cluster.key")
     assert dayfly("keygen", "-o", key).code == 0
-    with lone_node("--data-dir", str(folder / "data"), "--private", "--key-file", key) as node:
+    options = "--data-dir", str(folder / "data"), "--private", "--key-file", key, "--cluster", "dayfly"
+    with lone_node(*options) as node:
         added = dayfly("token", "add", "bridge", "--post", "a/", "--read", "a/", "--node", node.url)
         yield node, added.out.strip()
 
@@ -250,6 +251,20 @@ def test_the_warning_of_a_shared_consumer_ignores_the_rights_of_the_token(server
         assert not warns_of_consumer(one, servers, "--client-id", "shared", "--token", its_token)
         assert warns_of_consumer(two, servers, "--client-id", "shared", "--token", token)
         assert not warns_of_consumer(one, servers, "--client-id", "shared")
+
+
+def test_a_bridge_does_not_take_messages_from_the_running_bridge_of_another_cluster(servers, tmp_path):
+    servers.stream()
+    with closed_node(tmp_path / "one") as (one, _), closed_node(tmp_path / "two") as (two, _):
+        with bridge(one, servers.url, "--in") as first:
+            first.wait_for("Ctrl-C")
+            with bridge(two, servers.url, "--in") as second:
+                assert second.process.wait(30) == 1
+                assert f"--client-id {consumer(servers)['name']}" in second.log.read_text()
+        # After a change of the key, a cluster's only bridge finds its consumer like this.
+        servers.publish("a.door", b"open")
+        with bridge(two, servers.url, "--in"):
+            wait_for_acks(servers)
 
 
 def test_a_consumer_that_an_earlier_release_made_with_a_limited_token_is_accepted(servers, tmp_path):
