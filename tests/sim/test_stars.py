@@ -32,6 +32,31 @@ def test_a_star_whose_sites_come_to_reach_each_other_takes_partial_views():
     assert star.world.run_until(lambda: all(h.engine.hyparview.partial for h in star.world.living()), 30, 1)
 
 
+@pytest.mark.heavy
+def test_sites_with_too_many_links_for_a_star_know_it_until_they_reach_each_other():
+    def walled():
+        return [host for host in star.world.living() if host.engine.hyparview.is_walled_in]
+
+    star = Star(5, servers=4, nodes_each=3, mesh=(16, 12))
+    star.world.run(60)
+    assert len(walled()) > len(star.sites) / 2
+    assert not set(walled()) & set(star.servers)
+    star.world.walls.clear()
+    assert star.world.run_until(lambda: not walled(), 120, 1)
+
+
+@pytest.mark.heavy
+def test_nodes_that_lose_half_of_the_others_are_not_walled_in():
+    star = Star(24, mesh=MESH)
+    star.world.walls.clear()
+    star.world.run(30)
+    assert all(host.engine.hyparview.partial for host in star.world.living())
+    for site in star.sites[::2]:
+        site.crash(power=True)
+    living = star.world.living
+    assert not star.world.run_until(lambda: any(h.engine.hyparview.is_walled_in for h in living()), 60, 1)
+
+
 def test_the_linked_sites_go_on_when_the_server_takes_no_more(monkeypatch):
     monkeypatch.setattr("cluster.membership.peers.LINKS_MAX", 9)
     star = Star(10, mesh=MESH)
