@@ -182,7 +182,7 @@ def test_a_flood_of_resumed_pauses_brings_back_no_destination(monkeypatch):
     assert_at_rest(cluster)
 
 
-def test_a_check_past_the_limit_is_told_so_and_rings_once(monkeypatch):
+def test_a_check_past_the_limit_is_refused_until_there_is_room(monkeypatch):
     limit_share(monkeypatch, "check", entries=2)
     cluster = NotifyCluster((0, 0))
     ash, birch = cluster.first
@@ -193,7 +193,7 @@ def test_a_check_past_the_limit_is_told_so_and_rings_once(monkeypatch):
     assert "the cluster has 2 checks" in expect(cluster, birch, "ops/month", within_s=31 * DAY_S)
     assert room_warnings(table_of(birch))[0].found == "the registry is full: the cluster has 2 checks"
     cluster.run(60)
-    assert cluster.receiver.texts() == ["short is late"]
+    assert (birch.plans.names("ops/"), cluster.receiver.texts()) == ([], [])
     cluster.end(ash, "a/1")
     cluster.run(1)
     assert room_warnings(table_of(birch)) == []
