@@ -1,5 +1,6 @@
 """`dayfly retract` for a folder, for what only looks like one, and with `--exact`."""
 
+from contextlib import closing
 from io import BytesIO
 
 import pytest
@@ -120,6 +121,17 @@ def test_the_wait_for_an_emptied_prefix_still_counts_nodes(client, retract):
     assert [retract("waited/", "--wait", "2", "--timeout", "0.1s").code for _ in range(2)] == [4, 4]
 
 
+@pytest.mark.heavy
+@pytest.mark.parametrize("prefix", ["empty/", "e" * 253 + "/"], ids=["short", "long"])
+def test_the_wait_for_an_empty_prefix_shows_readers_nothing(client, retract, prefix):
+    cursor = client.show("/v1/records?last=1")["next"]
+    assert retract(prefix, "--wait", "1").code == 0
+    assert "is-a-prefix" in retract("--exact", prefix).err
+    client.post("x", id=f"{prefix}a")
+    with closing(client.watch(prefix=prefix, since=cursor, retractions=True)) as events:
+        assert next(events).id == f"{prefix}a"
+
+
 def test_python_and_exact_cannot_retract_a_prefix(client, retract):
     client.set("py/a7", "closed")
     for call in (client.retract, client.retract_series) * 2:
@@ -165,7 +177,15 @@ def test_the_end_of_a_check_needs_each_watched_machine_to_confirm(tmp_path):
                 done = dayfly("retract", *arguments, **given)
                 assert (done.code, "not confirmed by laptop" in done.err) == (code, True), done.err
             assert (ids(client, "old/"), client.retract_series("python/a").away) == ([], ["laptop"])
-        assert dayfly("retract", client.post("x").id, **given).code == 0
+            # A repeat knows no more than the first attempt.
+            assert dayfly("retract", "backups/db", **given).code == code
+            assert dayfly("retract", "old/", "--checks", **given).code == code
+            assert ("nas" in client.retract_series("python/a").unconfirmed) == (gone is nas)
+        id = client.post("x").id
+        assert [dayfly("retract", each, **given).code for each in (id, id, "old/")] == [0, 0, 0]
+        nas.start().wait_ready()
+        wait_until(lambda: dayfly("retract", "backups/db", **given).code == 0, "the nas has confirmed")
+        assert dayfly("retract", "old/", "--checks", **given).code == 0
 
 
 @pytest.mark.heavy

@@ -139,6 +139,8 @@ def test_a_node_without_room_for_a_floor_erases_what_it_holds_and_fails(keys, is
         for argument in ("w/p/", "w/plain", "w/name") if is_signed else ("w/p/", "w/plain"):
             done = dayfly("retract", argument, *sign, DAYFLY_NODE=node.url)
             assert (done.code, "may return" in done.err) == (1, True), done.err
+            # A repeat for the prefix cannot find the names, because their values are gone.
+            assert ("by its name" in done.err) == (argument == "w/p/")
         if is_signed:
             with pytest.raises(NodeRefused, match=r"store-full.*may return"):
                 client.retract_series("w/python")
