@@ -74,7 +74,8 @@ def _globs(pattern: str, root: Path) -> list[str]:
     readings = {pattern.lstrip("/")}
     typed = _comparable(os.path.abspath(os.path.expanduser(pattern)))
     absolute = os.path.abspath(root)
-    for path, start in ((typed, absolute), (typed, os.path.realpath(root)), (pattern, Path(absolute).name)):
+    by_name = (pattern.removeprefix("**/"), Path(absolute).name)
+    for path, start in ((typed, absolute), (typed, os.path.realpath(root)), by_name):
         start = _comparable(start) + "/"
         if "/" in pattern and path.startswith(start):
             readings.add(path.removeprefix(start))

@@ -48,6 +48,7 @@ def test_two_stars_between_slashes_also_match_no_folder(tmp_path, pattern, left_
         ("ex/keep", "keep/a"),
         ("./ex/keep/", "keep/a"),
         ("ex/*.key", "a/b.key"),
+        ("**/ex/keep", "keep/a"),
         ("{home}/ex/keep/a", "keep/a"),
         ("~/ex/keep", "keep/a"),
         ("ex/inner", "ex/inner"),
