@@ -5,7 +5,6 @@ receiver recovers between the two tries, the first is lost. But it is also the o
 always fails. `Pace` keeps such tries rare, and rarest during a short failure.
 """
 
-import sys
 from typing import Final, NamedTuple
 
 from dayfly.client import ReceivedRecord, Retraction
@@ -13,8 +12,8 @@ from node.delivery.failure import RETRY_PAUSE_S_MAX
 from validator.floors import subject_of
 from validator.series import Rank, ending_in, name_in, rank_in
 
-# Until a line is this old, two failures in a row are blamed on the receiver, and not on the values.
-SHORT_FAILURE_S: Final = 60.0
+# A probe can lose as many values as its reach. That is 1 at first, and grows fourfold in this time.
+_REACH_GROWS_S: Final = 60.0
 
 # However often new values come, they let a line spend only this share of the time on risky tries.
 _RISKY_SHARE: Final = 0.01
@@ -34,7 +33,7 @@ class Pace:
         """Return how many records a probe may try behind a first one that fails."""
         if now_s < self._may_pass_s:
             return 0
-        return 1 if now_s - self._began_s < SHORT_FAILURE_S else sys.maxsize
+        return 1 << 2 * int((now_s - self._began_s) / _REACH_GROWS_S)
 
     def note_failure(self, began_s: float, now_s: float) -> None:
         """Take note of a probe that had a reach, and has delivered nothing."""

@@ -213,6 +213,23 @@ async def test_a_short_failure_costs_no_value(autojump_clock, nursery, batches, 
     assert len(world.tries) < 400
 
 
+@pytest.mark.parametrize(("minutes", "lost_max"), [(1, 1), (2, 4), (3, 16)])
+async def test_a_recovery_at_the_worst_moment_costs_few_values(autojump_clock, nursery, minutes, lost_max):
+    """If the receiver recovered just at the try of a value, that would end all values before it."""
+    world = World(lambda record: REFUSED, 0.01)
+    world.start(nursery)
+    await set_twice_a_second(world, 120 * minutes - 1, "t")
+    assert {id for id, _ in world.tries} == set(ids("t", lost_max + 1))
+
+
+async def test_a_good_value_passes_a_long_run_of_bad_ones(autojump_clock, nursery):
+    world = World(lambda record: None if record.id == "t100" else REFUSED, 0.01)
+    world.start(nursery)
+    await set_twice_a_second(world, 101, "t")
+    await trio.sleep(600)
+    assert (world.arrived, world.done) == (["t100"], ids("t", 101))
+
+
 async def test_a_line_needs_no_new_value_to_be_tried(autojump_clock, nursery):
     world = World(lambda record: REFUSED if trio.current_time() < 3000 else None, 0.01)
     world.start(nursery)
