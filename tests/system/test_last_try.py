@@ -96,6 +96,23 @@ def test_a_target_that_never_answers_fails_the_stop(target):
 
 
 @pytest.mark.heavy
+def test_an_attempt_from_before_the_stop_that_times_out_is_not_the_last_try(target):
+    hangs, over = threading.Event(), threading.Event()
+    target.answer = lambda text: hangs.set() or (over.wait() and 403)
+    with cluster() as nodes:
+        nodes.constants["node.apps.files.targets.queues.TARGET_SILENCE_S"] = 3.0
+        node = nodes.add("--target", target.url).wait_ready()
+        try:
+            put(node, "a", b"a")
+            wait_until(hangs.is_set, "the target has read the file")
+            target.answer = lambda text: over.wait(0.5) or 200  # A stop that has given up is over by then.
+            assert stop(node) == 0
+        finally:
+            over.set()
+    assert target.stored == ["a"]
+
+
+@pytest.mark.heavy
 def test_a_node_with_a_data_directory_leaves_its_files_for_the_next_start(target, tmp_path):
     with node_that_owes(target, ["a"], "--data-dir", str(tmp_path)) as node:
         assert stop(node) == 0

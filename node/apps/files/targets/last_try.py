@@ -35,9 +35,10 @@ class LastTry:
 
     def attempted(self, file: File, status: int, message: str, now_s: float, *, is_last: bool) -> None:
         """Note the end of an attempt. `is_last`: it has begun after the stop did."""
-        self._errors = self._errors + 1 if status >= 500 else 0
-        if status == 504:
-            self._errors = ERRORS_MAX  # Each further timeout would take as long.
+        if is_last:
+            self._errors = self._errors + 1 if status >= 500 else 0
+            if status == 504:
+                self._errors = ERRORS_MAX  # Each further timeout would take as long.
         if file.record.key not in self._backlog.files or status == 200:
             self._failed.discard(name_of(file.record))
             return
