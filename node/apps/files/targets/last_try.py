@@ -63,7 +63,8 @@ class LastTry:
 
     def log_end(self, *, has_waited: bool) -> None:
         if has_waited:
-            _log.info("the target has all files now", target=self._target)
+            # The target need not have them all: a file may have expired or been retracted.
+            _log.info("no file waits for the target any more", target=self._target)
 
     def log_loss(self, reason: str) -> None:
         _log.error(
