@@ -6,6 +6,7 @@ import time
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from threading import Thread
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -207,9 +208,10 @@ async def test_one_refusal_is_no_trouble_while_a_slow_target_works_off_its_queue
     await site.until(lambda: target.got == {"/a": list("bcdefa")}, "the target has all files")
 
 
-@pytest.mark.parametrize("status", [302, 303, 307])
+@pytest.mark.parametrize("status", [302, 303, 307, 504, 524])
 @routine
-async def test_a_target_that_stores_and_redirects_gets_the_newest_version_at_once(site, target, status):
+async def test_a_target_that_stores_without_confirming_gets_the_newest_version_at_once(site, target, status):
+    """It redirects, or a proxy in front of it does not wait for its answer."""
     pi = await site.start("pi", target=f"{target.url}/a")
     target.status = target.storing_status = status
     assert await upload(pi, "report", "1") == 201
@@ -261,6 +263,41 @@ async def test_a_target_that_hangs_rings_while_the_node_waits_for_its_answer(sit
     await site.hears(CANNOT)
     answers.set()
     await site.hears(ENDS)
+
+
+@pytest.mark.alarm(silent="target")
+@routine
+async def test_a_long_upload_after_one_timeout_is_no_trouble(site, target, monkeypatch):
+    deliver = queues._Queue._deliver
+
+    async def over_a_thin_link(queue, file, *more):
+        if not target.attempts:
+            target.attempts = 1
+            raise Failure("the target took nothing", final=True, status=504, timed_out=True)
+        for _ in range(10):
+            await trio.sleep(10)
+            queue._note_block(file)
+        await deliver(queue, file, *more)
+
+    monkeypatch.setattr(queues._Queue, "_deliver", over_a_thin_link)
+    pi = await site.start("pi", target=f"{target.url}/a")
+    assert await upload(pi, "report", "1") == 201
+    await site.wait(90)
+    await pi.shows()
+    await site.wait(15)
+    await site.until(lambda: target.got == {"/a": ["1"]}, "the target has the file")
+
+
+@routine
+async def test_a_target_that_is_silent_for_a_while_gets_each_version(site, target, monkeypatch):
+    pi = await site.start("pi", target=f"{target.url}/a")
+    with monkeypatch.context() as patch:
+        patch.setattr("node.delivery.proxy.Route.connection", Mock(side_effect=TimeoutError))
+        for text in ("1", "2", "3"):
+            assert await upload(pi, "report", text) == 201
+            await site.wait(5)
+    await site.wait(40)
+    await site.until(lambda: target.got == {"/a": ["1", "2", "3"]}, "the target has all versions")
 
 
 @routine

@@ -188,7 +188,7 @@ def _ask(
         what = "did not answer" if sent or not connected else "took nothing"
         silence_s = answer_s if sent else TARGET_SILENCE_S
         who = "the target or the proxy" if route.proxy else "the target"
-        raise Failure(f"{who} {what} for {silence_s:.0f} s", final=True, status=504) from None
+        raise Failure(f"{who} {what} for {silence_s:.0f} s", final=True, status=504, timed_out=True) from None
     except ssl.SSLCertVerificationError as error:
         raise Failure(
             f"the certificate is not trusted ({error.verify_message})", final=True, status=502
