@@ -16,8 +16,7 @@ from node.admission import PostedRecord
 from node.admission.posts import NOTHING_STORED
 from node.apps.reading import if_readable
 from node.node import Node
-from validator.manifest import FILE_TYPE, manifest_of
-from validator.series import has_series
+from validator.manifest import FILE_TYPE, Manifest, manifest_of
 
 TEXT_PARAMETERS = (
     Parameter("version", "query", "`1`: as for files, an unused name becomes the id of the record.", SWITCH),
@@ -46,14 +45,22 @@ async def put_text(node: Node, name: str, posted: PostedRecord, wait: Wait | Non
 def _replaces_file(node: Node, name: str, value: PostedRecord, *, is_version: bool) -> bool:
     """A manifest, a delete and a repeated request do not."""
     current = if_readable(node.series.newest, name)
-    if current is None or manifest_of(current) is None:
+    if current is None or (manifest := manifest_of(current)) is None:
         return False
-    topic, _, sequence_id = name.partition("/")
-    if not is_version and has_series(current) and is_name(topic) and is_name(sequence_id):
-        return False  # It may be the attachment of a notification, which a value is meant to replace.
+    if not is_version and _may_be_attachment(node, name, manifest):
+        return False  # A value is meant to replace a notification.
     attributes = value.attributes or {}
     is_text = attributes.get("type") != FILE_TYPE and attributes.get("ends") not in ("clear", "delete")
     return is_text and node.get(value.id or "") is None
+
+
+def _may_be_attachment(node: Node, name: str, manifest: Manifest) -> bool:
+    """An attachment has the form of a later version, but no file time, and no first version before it."""
+    topic, _, sequence_id = name.partition("/")
+    if not (is_name(topic) and is_name(sequence_id)) or manifest.mtime_ms is not None:
+        return False
+    first = if_readable(node.series.plain, name)
+    return first is None or manifest_of(first) is None
 
 
 def _takes_name_as_id(node: Node, name: str, posted: PostedRecord) -> bool:

@@ -35,6 +35,16 @@ def test_a_text_does_not_replace_a_file_until_that_is_retracted(node):
     assert put(node, "inbox/a.pdf", "hi").status == 201
 
 
+def test_a_later_version_is_no_attachment_although_ntfy_could_have_its_name(node, tmp_path):
+    for body in ("one", "two"):
+        assert node.ask("PUT", "/v1/files/inbox/report?version=1", body).status == 201
+    assert outcome(put(node, "inbox/report", "hi")) == (409, "id-conflict")
+    node.ask("DELETE", "/v1/files/inbox/report?exact=1")  # The first version is gone, as after a day.
+    (path := tmp_path / "report").write_text("three")
+    assert dayfly("send", "--node", node.url, "--prefix", "inbox/", str(path)).code == 0
+    assert outcome(put(node, "inbox/report", "hi")) == (409, "id-conflict")
+
+
 def test_a_file_does_not_hinder_a_repeat_or_a_delete(node):
     assert put(node, "cam/last.jpg", "offline", dayfly_id="cam/1").status == 201
     assert node.ask("PUT", "/v1/files/cam/last.jpg?version=1", "picture").status == 201
@@ -68,6 +78,7 @@ def test_keep_plan_spares_a_scheduled_message_and_lets_a_value_report(node):
 
     put(node, "pump/state?in=2h", "off")
     assert outcome(put(node, "pump/state?keep_plan=1", "half")) == (409, "is-waiting")
+    assert outcome(put(node, "pump/state?keep_plan=1&in=3h", "half")) == (400, "bad-request")
     assert (entry("pump/state")["plan"]["raw"], entry("pump/state")["count"]) == ("off", 0)
     assert put(node, "pump/state", "half").status == 201
     assert entry("pump/state")["plan"] is None
