@@ -255,7 +255,8 @@ def test_no_route_of_jobs_describes_a_file_to_a_client_that_may_not_read() -> No
 def test_a_posted_name_means_its_newest_version_unless_it_is_exact() -> None:
     with lone_node("--encoders", "0") as node:
         first, second = (put(node, "one.mp4?version=1&encode=no", data)["id"] for data in (b"1", b"2"))
-        assert node.ask("PUT", "/v1/series/one.mp4", "a text does not hide the file").status == 201
+        text = node.ask("POST", "/v1/records", "a text does not hide the file", dayfly_series="one.mp4")
+        assert text.status == 201
         assert post_job(node, "one.mp4").json()["id"] == second != first
         assert node.get("/v1/videos/one.mp4")["state"] == "waiting"
         assert node.get("/v1/videos/one.mp4?exact=1")["state"] == "cancelled"
