@@ -188,13 +188,21 @@ def test_a_check_past_the_limit_is_refused_until_there_is_room(monkeypatch):
     ash, birch = cluster.first
     for name in ("a/1", "a/2"):
         cluster.define(ash, name, every(DAY_S))
-    cluster.run(1)
+    cluster.run(60)
+    assert cluster.receiver.texts() == []  # Every job is still watched.
     assert "the cluster has 2 checks" in expect(cluster, birch, "ops/short", "short is late", 20)
     assert "the cluster has 2 checks" in expect(cluster, birch, "ops/month", within_s=31 * DAY_S)
     assert room_warnings(table_of(birch))[0].found == "the registry is full: the cluster has 2 checks"
     cluster.run(60)
-    assert (birch.plans.names("ops/"), cluster.receiver.texts()) == ([], [])
+    assert birch.plans.names("ops/") == []
+    (told,) = cluster.receiver.texts()
+    assert "does not watch some jobs, because the cluster has 2 checks; retract some checks" in told
+    cluster.stop(birch, "leave")
+    birch = cluster.start(birch.machine)
+    cluster.run(60)
+    assert cluster.receiver.texts() == [told]
     cluster.end(ash, "a/1")
-    cluster.run(1)
+    cluster.run(120)
+    assert cluster.receiver.texts()[1:] == [f"{told.split()[0]} has room for checks again"]
     assert room_warnings(table_of(birch)) == []
     assert expect(cluster, birch, "ops/month", within_s=31 * DAY_S) == ""
