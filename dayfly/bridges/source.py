@@ -59,7 +59,7 @@ def post_with_retries(
             reported = True
 
     keep_trying(post_rest, Patience.ENDLESS, pauses_s=RECONNECT_S, on_wait=on_wait)
-    for warning in filter(None, (receipt.warning for receipt in done.values())):
+    for warning in dict.fromkeys(receipt.warning for receipt in done.values() if receipt.warning):
         report(warning)
     return done
 

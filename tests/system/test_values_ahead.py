@@ -4,6 +4,7 @@ import json
 import signal
 from contextlib import contextmanager
 from functools import partial
+from io import BytesIO
 
 import pytest
 
@@ -123,6 +124,9 @@ def test_a_value_that_peers_do_not_take_yet_is_no_success(tmp_path):
         assert "other nodes take it only" in client.set(NAME, "shut").warning
         receipts = client.post_many(["x", "y"], ids=["home/1", "shed/1"], attributes=SERIES)
         assert [bool(receipt.warning) for receipt in receipts] == [True, False]
+        done = post_lines([origin], {"id": "home/2", "raw": "x", "attributes": SERIES}, {"raw": "y"})
+        assert (done.code, "retract the name" in done.err) == (4, True)
+        assert "retract the name" in client.send(BytesIO(b"x"), id=NAME, version=True, wait=1).warning
 
         assert dayfly("retract", NAME, "--node", origin.url).code == 0
         assert dayfly("set", NAME, "locked", "--wait", "all", "--node", origin.url).code == 0

@@ -174,7 +174,7 @@ def test_a_first_line_that_is_shorter_than_a_mark_does_not_wait(node):
         assert piece or client.get("short").raw == "1"
         return piece
 
-    assert lines.post_lines(client, read, lambda r: r | {"id": "short"}, print, False) == (1, 0)
+    assert lines.post_lines(client, read, lambda r: r | {"id": "short"}, print, False) == (1, 0, 0)
 
 
 def test_a_long_line_is_reported_before_it_ends(node):
