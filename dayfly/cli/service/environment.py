@@ -3,11 +3,13 @@
 Those that the service's definition cannot hold go into a private file, which `dayfly service run` reads.
 """
 
-import json
 import os
-from contextlib import suppress
 from pathlib import Path
+from typing import Literal
 
+import msgspec
+
+from dayfly.cli.service.texts import ServiceError
 from node import system
 from node.settings.folders import state_folder
 from storage.data_dir import replace_file
@@ -17,6 +19,11 @@ _PLACES = ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "PYTHONPATH", "
 _AUTHORITIES = ("SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE")
 # These count in any letter case.
 _PROXIES = ("HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY")
+
+
+class _Saved(msgspec.Struct):
+    version: Literal[1]
+    variables: dict[str, str]
 
 
 def carried_variables() -> dict[str, str]:
@@ -37,16 +44,22 @@ def save_private(service: str) -> None:
     path = private_file(service)
     if variables := private_variables():
         path.parent.mkdir(0o700, parents=True, exist_ok=True)
-        replace_file(path, json.dumps({"version": 1, "variables": variables}).encode())
+        replace_file(path, msgspec.json.encode(_Saved(1, variables)))
     else:
         path.unlink(missing_ok=True)
 
 
 def load_private(service: str) -> None:
-    """Set the saved variables, unless the user has given the service other values. Raises OSError."""
-    with suppress(FileNotFoundError):
-        for name, value in json.loads(private_file(service).read_bytes())["variables"].items():
-            os.environ.setdefault(name, value)
+    """Set the saved variables, unless the service has other values. Raises OSError or ServiceError."""
+    path = private_file(service)
+    try:
+        saved = msgspec.json.decode(path.read_bytes(), type=_Saved)
+    except FileNotFoundError:
+        return
+    except ValueError as error:
+        raise ServiceError(f"{path} cannot be used ({error}); run dayfly service install again") from None
+    for name, value in saved.variables.items():
+        os.environ.setdefault(name, value)
 
 
 def _network() -> dict[str, str]:

@@ -18,6 +18,7 @@ from click.testing import CliRunner
 
 from dayfly.cli.main import cli
 from dayfly.cli.service import node_service, texts
+from dayfly.cli.service.environment import load_private
 from dayfly.cli.service.node_service import node_manager, service_settings
 from dayfly.cli.service.texts import Service, ServiceError
 from dayfly.client import Client
@@ -79,6 +80,18 @@ def test_relative_paths_start_at_a_settings_file_that_was_created_after_the_inst
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     assert Path(service_settings({}, None)["data_dir"][-1].text).absolute() == folder / "here"
+
+
+def test_the_private_file_is_read_in_its_first_format_and_a_damaged_one_names_the_fix(tmp_path, monkeypatch):
+    path, sample = tmp_path / "saved", (ROOT / "tests/releases/data/service-environment-v1.txt").read_bytes()
+    monkeypatch.setattr("dayfly.cli.service.environment.private_file", lambda _: path)
+    monkeypatch.setattr("dayfly.cli.service.environment.os", system := SimpleNamespace(environ={}))
+    path.write_bytes(sample)
+    load_private("dayfly")
+    assert system.environ == {"HTTPS_PROXY": "http://ann:secret@proxy.example:3128"}
+    path.write_bytes(sample[:30])
+    with pytest.raises(ServiceError, match="dayfly service install"):
+        load_private("dayfly")
 
 
 class User:
