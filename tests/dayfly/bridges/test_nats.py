@@ -260,11 +260,12 @@ def test_a_bridge_does_not_take_messages_from_the_running_bridge_of_another_clus
             first.wait_for("Ctrl-C")
             with bridge(two, servers.url, "--in") as second:
                 assert second.process.wait(30) == 1
-                assert f"--client-id {consumer(servers)['name']}" in second.log.read_text()
-        # After a change of the key, a cluster's only bridge finds its consumer like this.
+                assert "its own --client-id" in second.log.read_text()
+        # After a change of the key, a cluster's bridges find their consumer like this.
         servers.publish("a.door", b"open")
         with bridge(two, servers.url, "--in"):
             wait_for_acks(servers)
+            assert not warns_of_consumer(two, servers)
 
 
 def test_a_consumer_that_an_earlier_release_made_with_a_limited_token_is_accepted(servers, tmp_path):
