@@ -42,7 +42,7 @@ class Outages(AdmissionHooks):
 
     def start_at(self, name: str, time_ms: int) -> int:
         """Return the start of the outage that goes on at this time, or else the time itself."""
-        start_ms, earlier = time_ms, self._values.notices(name, before=(time_ms, b""))
+        start_ms, earlier = time_ms, self._values.held_notices(name, before=(time_ms, b""))
         while (known_ms := self._starts.get((name, start_ms))) is None:
             notice = next(earlier, None)
             if notice is None:

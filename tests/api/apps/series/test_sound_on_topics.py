@@ -56,14 +56,18 @@ async def test_a_failure_sounds_on_a_phone_that_missed_the_recovery_and_moved_to
         assert (phone.sounded, phone.shown) == (["first", "second"], ["back", "second"])
 
 
-async def test_an_outage_outlasts_its_records(pass_time):
+@pytest.mark.parametrize("is_swept", [True, False])
+async def test_an_outage_outlasts_its_records(pass_time, is_swept):
+    """A daily job can report in the second between the expiry of its last notice and the sweep."""
     phones = Phones()
     async with live() as it:
         for failure in ("first", "again", "", "second"):
             pass_time(it.node, 25 * HOUR_S)
-            it.node._sweep_slice()
+            if is_swept:
+                it.node._sweep_slice()
             await report(it, pass_time, "jobs/db", failure)
             phone = await phones.fetch(it)
+            it.node._sweep_slice()
         assert (phone.sounded, phone.shown) == (["first", "second"], ["back", "second"])
 
 
