@@ -221,7 +221,7 @@ class InboxRun:
                 for record in (each.record for each in batch if each.record is not None):
                     self._now_ms = max(self._now_ms, record.time_stamp)
                     version = version_in(record)
-                    if version and is_under(record.id, self._prefix):
+                    if version and any(is_under(each, self._prefix) for each in (record.id, version.name)):
                         self._add(version)
 
     def _set_link(self, trouble: str) -> None:

@@ -27,6 +27,16 @@ def node():
         yield nodes.add(multicast=False).wait_ready()
 
 
+def test_a_prefix_selects_a_file_by_its_name_too(node, inbox, tmp_path):
+    client = Client(node.url)
+    client.send(io.BytesIO(b"1"), id="named/1", attributes={"series": "sub/a.txt"})
+    client.send(io.BytesIO(b"2"), id="named/2", attributes={"series": "other/a.txt"})
+    put(node, "named/sub/b.txt", b"3")
+    with inbox(node, tmp_path / "box", "--prefix", "named/sub/") as running:
+        wait_until(lambda: running.out.read_text().count("\n") == 2, "two are saved")
+    assert tree(tmp_path / "box") == {"named/sub/a.txt": b"1", "named/sub/b.txt": b"3"}
+
+
 @pytest.mark.heavy
 def test_it_saves_files_and_respects_the_user_across_a_kill(node, inbox, tmp_path):
     box = tmp_path / "box"
