@@ -36,6 +36,13 @@ def test_a_folder_goes_with_all_versions_and_needs_its_slash(client, retract):
     assert retract("p/").code == 0
 
 
+def test_a_folder_goes_with_a_value_whose_id_lies_outside_it(client, retract):
+    client.post("21", id="stray", attributes={"series": "strays/temp"})
+    done = retract("strays/")
+    assert (done.code, done.err, ids(client, "stray")) == (0, "", [])
+    assert [line["result"] for line in done.lines] == ["retracted"]
+
+
 @pytest.mark.heavy
 def test_an_alarm_below_a_folder_stays_and_is_named(client, retract):
     send(client, "backups/a")
