@@ -96,6 +96,22 @@ async def test_an_undo_reaches_a_narrow_reader_and_that_of_a_neighbour_does_not(
         assert [await it.status(narrow, f"GET /v1/records/home/{n}") for n in "123"] == [403, 410, 403]
 
 
+@pytest.mark.parametrize(("kind", "is_signed"), CASES)
+async def test_an_undo_reaches_a_prefix_that_is_deeper_than_its_id(kind, is_signed, tmp_path):
+    async with home(kind, is_signed, tmp_path) as (it, put):
+        token = it.token("room", read=("home/room/",))
+        put("home/1", "1234", {"series": "hall/code"})
+        put("home/2", "21", {"series": "room/temp"})
+        live = await it.stream(query(since="all"), bearer(token))
+        (value,) = await live.events(1)
+        put("home/1", "")
+        put("home/2", "")
+        put("home/room/end", "end")
+        for stream in (live, await it.stream(query(since=value["cursor"]), bearer(token))):
+            (event,) = await stream.events(1)
+            assert (event["event"], event["id"]) == ("retracted", "home/2")
+
+
 @pytest.mark.parametrize("right", ["home/temp", "home/room/t", "home/0", "home/c"])
 async def test_no_route_gives_a_token_the_text_of_another_name(right, tmp_path):
     async with home("evicting", False, tmp_path) as (it, put):
