@@ -6,6 +6,7 @@ from io import BytesIO
 import pytest
 
 from dayfly import Client, NodeRefused
+from tests.api.nodes import lone_node
 from tests.dayfly.commands import dayfly
 from tests.processes import cluster, wait_until
 
@@ -36,10 +37,12 @@ def test_a_folder_goes_with_all_versions_and_needs_its_slash(client, retract):
     assert retract("p/").code == 0
 
 
-def test_a_folder_goes_with_a_value_whose_id_lies_outside_it(client, retract):
-    client.post("21", id="stray", attributes={"series": "strays/temp"})
-    done = retract("strays/")
-    assert (done.code, done.err, ids(client, "stray")) == (0, "", [])
+def test_a_folder_goes_with_a_value_whose_id_lies_outside_it():
+    with lone_node() as node:  # The node erases the value later, which would disturb the next test.
+        client = Client(node.url)
+        client.post("21", id="stray", attributes={"series": "home/temp"})
+        done = dayfly("retract", "home/", DAYFLY_NODE=node.url)
+        assert (done.code, done.err, ids(client, "")) == (0, "", [])
     assert [line["result"] for line in done.lines] == ["retracted"]
 
 
