@@ -89,15 +89,19 @@ async def test_a_node_with_a_data_directory_gets_no_such_limit(site):
     await site.hears(SHORT)
 
 
+@pytest.mark.parametrize(
+    ("first", "same", "further"),
+    [(225, 230, 240), pytest.param(246, 248, 252, id="after a crowd has left little")],
+)
 @routine
-async def test_the_limit_sinks_only_if_the_next_records_take_further_memory(site):
+async def test_the_limit_sinks_only_if_the_next_records_take_further_memory(site, first, same, further):
     """Large texts do not fit into what small records have freed."""
     pi = await start(site)
     assert await flood(pi, 100) == 100
-    site.memory.set_used(225)
+    site.memory.set_used(first)
     limit = 100 + await flood(pi)
     await site.hears(FULL, SHORT)
-    for used, least, most in ((230, limit - 2, limit), (240, 1, 20)):
+    for used, least, most in ((same, limit - 2, limit), (further, 1, 20)):
         await site.skip(minutes=11)
         await site.hears(ENDS)
         site.memory.set_used(used)
