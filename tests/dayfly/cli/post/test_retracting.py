@@ -197,6 +197,16 @@ def test_the_end_of_a_check_needs_each_watched_machine_to_confirm(tmp_path):
         wait_until(lambda: dayfly("retract", "backups/db", **given).code == 0, "the nas has confirmed")
         assert dayfly("retract", "old/", "--checks", **given).code == 0
 
+        # What all have confirmed stays confirmed, but a new check of that name needs its own confirmation.
+        laptop.start().wait_ready()
+        wait_until(lambda: not client.retract_series("backups/db").unconfirmed, "all have confirmed")
+        nas.kill()
+        assert dayfly("retract", "backups/db", **given).code == 0
+        client.set("backups/db", "a value")
+        assert dayfly("retract", "backups/db", **given).code == 0
+        client.expect("backups/db", "1h")
+        assert dayfly("retract", "backups/db", **given).code == 4
+
 
 @pytest.mark.heavy
 def test_exact_takes_one_record_of_a_name(client, retract):
