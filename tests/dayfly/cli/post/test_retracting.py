@@ -189,13 +189,12 @@ def test_the_end_of_a_check_needs_each_watched_machine_to_confirm(tmp_path):
             assert (ids(client, "old/"), client.retract_series("python/a").away) == ([], ["laptop"])
             # A repeat knows no more than the first attempt.
             assert dayfly("retract", "backups/db", **given).code == code
-            assert dayfly("retract", "old/", "--checks", **given).code == code
+            assert dayfly("retract", "old/", "--checks", **given).code == 0  # The prefix is empty now.
             assert ("nas" in client.retract_series("python/a").unconfirmed) == (gone is nas)
         id = client.post("x").id
         assert [dayfly("retract", each, **given).code for each in (id, id, "old/")] == [0, 0, 0]
         nas.start().wait_ready()
         wait_until(lambda: dayfly("retract", "backups/db", **given).code == 0, "the nas has confirmed")
-        assert dayfly("retract", "old/", "--checks", **given).code == 0
 
         # What all have confirmed stays confirmed, but a new check of that name needs its own confirmation.
         laptop.start().wait_ready()
