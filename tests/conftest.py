@@ -79,6 +79,7 @@ HEAVY_IMPORTS = {
     "node/apps/alerts/notify/test_real_receivers.py": "aiosmtpd",
     "node/apps/alerts/notify/test_refused_mail.py": "aiosmtpd",
     "node/apps/alerts/notify/test_services.py": "aiosmtpd",
+    "node/test_authorities.py": "aiosmtpd",
 }
 """Heavy tests that import a package which only `scripts/test --all` installs."""
 

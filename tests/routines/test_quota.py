@@ -2,14 +2,14 @@
 
 import pytest
 
+from cluster.registry.quotas import QUOTAS
 from tests.routines.site import routine
-from tests.sim.notify.test_registry import limit_share
 
 
 @pytest.mark.alarm(rings="warning-checks", silent="warning-checks", ends="warning-checks")
 @routine
 async def test_a_job_that_finds_no_room_warns_until_a_check_is_retracted(site, monkeypatch):
-    limit_share(monkeypatch, "check", entries=2)
+    monkeypatch.setitem(QUOTAS, "check", QUOTAS["check"]._replace(entries=2))
     pi = await site.start("pi")
     for name in ("old", "kept"):
         await pi.ask("POST", f"/v1/ping/jobs/{name}?create=1")
